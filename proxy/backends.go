@@ -36,8 +36,11 @@ type backends struct {
 
 func newBackends(p *Proxy, key string) *backends {
 	return &backends{
-		proxy: p, key: key, groups: map[servers]*upstream.Group{},
-		preAPIs: map[string]*upstream.Server{}, secured: map[certificates]*tls.Config{},
+		proxy:   p,
+		key:     key,
+		groups:  map[servers]*upstream.Group{},
+		preAPIs: map[string]*upstream.Server{},
+		secured: map[certificates]*tls.Config{},
 	}
 }
 
@@ -61,56 +64,67 @@ type certificates struct {
 	own   config.ClientCertificate
 }
 
-func serversOf(from *config.HTTPProxy) servers {
-	s := servers{connectOptions: connectOptions{certificates{roots: from.CACertificate}, from.HostHeader, from.Host, from.ServerName, from.Protocol}, balance: from.Balance}
-	if from.ClientCertificate != nil {
-		s.own = *from.ClientCertificate
+func serversOf(backend *config.HTTPProxy) servers {
+	key := servers{
+		connectOptions: connectOptions{
+			certificates: certificates{roots: backend.CACertificate},
+			hostHeader:   backend.HostHeader,
+			host:         backend.Host,
+			serverName:   backend.ServerName,
+			protocol:     backend.Protocol,
+		},
+		balance: backend.Balance,
 	}
-	if from.HealthCheck != nil {
-		s.check = *from.HealthCheck
+	if backend.ClientCertificate != nil {
+		key.own = *backend.ClientCertificate
 	}
+	if backend.HealthCheck != nil {
+		key.check = *backend.HealthCheck
+	}
+
 	var targets strings.Builder
-	for _, t := range from.Servers() {
+	for _, t := range backend.Servers() {
 		fmt.Fprintln(&targets, t.URL, t.Share(), t.Name)
 	}
-	s.targets = targets.String()
-	return s
+	key.targets = targets.String()
+	return key
 }
 
 // group returns the target group for an HTTP_PROXY plugin, reusing an existing group with the same settings.
-// The had argument holds the previous deployment's backends, if any, from which new targets inherit their
-// health state.
-func (b *backends) group(from *config.HTTPProxy, had *backends) (*upstream.Group, error) {
-	of := serversOf(from)
-	if g := b.groups[of]; g != nil {
+// New targets inherit their health state from the previous deployment's backends, if any.
+func (b *backends) group(backend *config.HTTPProxy, previous *backends) (*upstream.Group, error) {
+	key := serversOf(backend)
+	if g := b.groups[key]; g != nil {
 		return g, nil
 	}
-	secured, ok := b.secured[of.certificates]
+
+	tlsConfig, ok := b.secured[key.certificates]
 	if !ok {
 		var err error
-		if secured, err = tlsOf(b.proxy.cfg.TLS, from); err != nil {
+		if tlsConfig, err = tlsOf(b.proxy.cfg.TLS, backend); err != nil {
 			return nil, err
 		}
-		b.secured[of.certificates] = secured
+		b.secured[key.certificates] = tlsConfig
 	}
-	g, err := b.proxy.connectTargets(from, secured, b.key, had.former(of))
+
+	g, err := b.proxy.connectTargets(backend, tlsConfig, b.key, previous.former(key))
 	if err == nil {
-		b.groups[of] = g
+		b.groups[key] = g
 	}
 	return g, err
 }
 
 // former returns the groups that a new group inherits health state from: first the one with identical settings,
 // then any with the same connection options.
-func (b *backends) former(of servers) (list []*upstream.Group) {
+func (b *backends) former(key servers) (list []*upstream.Group) {
 	if b == nil {
 		return nil
 	}
-	if g := b.groups[of]; g != nil {
+	if g := b.groups[key]; g != nil {
 		list = append(list, g)
 	}
-	for had, g := range b.groups {
-		if had.connectOptions == of.connectOptions && had != of {
+	for other, g := range b.groups {
+		if other.connectOptions == key.connectOptions && other != key {
 			list = append(list, g)
 		}
 	}
@@ -158,8 +172,8 @@ func (b *backends) healthy() map[string]bool {
 	all := map[string]bool{}
 	for _, g := range b.groups {
 		g.Healthy(func(target string, healthy bool) {
-			had, known := all[target]
-			all[target] = healthy && (had || !known)
+			healthyElsewhere, known := all[target]
+			all[target] = healthy && (healthyElsewhere || !known)
 		})
 	}
 	return all
@@ -171,7 +185,7 @@ func (b *backends) down() map[string]time.Time {
 	all := map[string]time.Time{}
 	for _, g := range b.groups {
 		g.Down(func(target string, since time.Time) {
-			if had, known := all[target]; !known || since.Before(had) {
+			if earliest, known := all[target]; !known || since.Before(earliest) {
 				all[target] = since
 			}
 		})
@@ -194,11 +208,17 @@ func newKeySets(cfg *Config) *keysets.Sets {
 	dialer := &net.Dialer{Timeout: cfg.UpstreamConnectTimeout}
 	return keysets.New(keysets.Config{
 		Transport: &http.Transport{
-			Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext, TLSClientConfig: cfg.TLS.Clone(), ForceAttemptHTTP2: true,
-			TLSHandshakeTimeout: cfg.UpstreamConnectTimeout, MaxResponseHeaderBytes: 64 << 10,
-			DisableKeepAlives: true, // fetches are minutes apart
+			Proxy:                  http.ProxyFromEnvironment,
+			DialContext:            dialer.DialContext,
+			TLSClientConfig:        cfg.TLS.Clone(),
+			ForceAttemptHTTP2:      true,
+			TLSHandshakeTimeout:    cfg.UpstreamConnectTimeout,
+			MaxResponseHeaderBytes: 64 << 10,
+			DisableKeepAlives:      true, // fetches are minutes apart
 		},
-		Allowed: cfg.KeysAllowed, Dir: cfg.KeysDir, Logger: cfg.Logger,
+		Allowed: cfg.KeysAllowed,
+		Dir:     cfg.KeysDir,
+		Logger:  cfg.Logger,
 	})
 }
 
@@ -207,10 +227,12 @@ func (b *backends) providerKeys(from *config.Provider) (jwtauth.Keys, error) {
 	if set, err := from.KeySet(); set != nil || err != nil {
 		return jwtauth.Fixed{Set: set}, err
 	}
+
 	source := keysets.Source{URL: from.JWKSURL}
 	if source.URL == "" {
 		source.Issuer = from.Issuer
 	}
+
 	set := b.proxy.keys.Use(source)
 	b.keys = append(b.keys, set)
 	return set, nil
@@ -223,53 +245,73 @@ func (b *backends) releaseKeys() {
 	b.keys = nil
 }
 
-// connectTargets creates the target group for an HTTP_PROXY plugin, with secured as the TLS configuration for
+// connectTargets creates the target group for an HTTP_PROXY plugin, with tlsConfig as the configuration for
 // HTTPS targets. Targets that also belong to one of the former groups keep their health state.
-func (p *Proxy) connectTargets(from *config.HTTPProxy, secured *tls.Config, key string, former []*upstream.Group) (*upstream.Group, error) {
+func (p *Proxy) connectTargets(
+	backend *config.HTTPProxy, tlsConfig *tls.Config, api string, former []*upstream.Group,
+) (*upstream.Group, error) {
 	server := p.upstreamConfig()
-	server.TLS, server.Host, server.ServerName = secured, from.Host, from.ServerName
-	if from.Protocol == config.H2 || from.Protocol == config.H2C {
+	server.TLS = tlsConfig
+	server.Host = backend.Host
+	server.ServerName = backend.ServerName
+	if backend.Protocol == config.H2 || backend.Protocol == config.H2C {
 		server.Protocol = upstream.HTTP2
 	}
+
 	cfg := upstream.GroupConfig{
-		Server:  server,
-		Balance: map[string]upstream.Balance{config.RoundRobin: upstream.RoundRobin, config.Hash: upstream.HashBy}[from.Balance],
+		Server: server,
 		Observer: func(target string) upstream.TargetObserver {
-			return p.metrics.targets.observer(key, target, p.log)
+			return p.metrics.targets.observer(api, target, p.log)
 		},
 		Former: former,
 	}
-	for _, t := range from.Servers() {
+	switch backend.Balance {
+	case config.RoundRobin:
+		cfg.Balance = upstream.RoundRobin
+	case config.Hash:
+		cfg.Balance = upstream.HashBy
+	}
+
+	for _, t := range backend.Servers() {
 		cfg.Targets = append(cfg.Targets, upstream.TargetConfig{URL: t.URL, Weight: int(t.Share()), Name: t.Name})
 	}
-	if h := from.HealthCheck; h != nil {
-		cfg.Check = &upstream.Check{Path: h.Path, GRPC: h.GRPC, Service: h.Service, Interval: h.Interval(), Timeout: h.Timeout()}
+	if h := backend.HealthCheck; h != nil {
+		cfg.Check = &upstream.Check{
+			Path:     h.Path,
+			GRPC:     h.GRPC,
+			Service:  h.Service,
+			Interval: h.Interval(),
+			Timeout:  h.Timeout(),
+		}
 	}
+
 	return upstream.NewGroup(cfg)
 }
 
 // tlsOf returns base with the plugin's CA and client certificates applied. A nil base uses the system roots.
-func tlsOf(base *tls.Config, from *config.HTTPProxy) (*tls.Config, error) {
-	if from.CACertificate == "" && from.ClientCertificate == nil {
+func tlsOf(base *tls.Config, backend *config.HTTPProxy) (*tls.Config, error) {
+	if backend.CACertificate == "" && backend.ClientCertificate == nil {
 		return base, nil
 	}
-	own := base.Clone()
-	if own == nil {
-		own = &tls.Config{MinVersion: tls.VersionTLS12}
+
+	cfg := base.Clone()
+	if cfg == nil {
+		cfg = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
-	if roots, err := from.Roots(); err != nil {
+	if roots, err := backend.Roots(); err != nil {
 		return nil, fmt.Errorf("%s: %w", config.PluginHTTPProxy, err)
 	} else if roots != nil {
-		own.RootCAs = roots
+		cfg.RootCAs = roots
 	}
-	if from.ClientCertificate != nil {
-		pair, err := from.ClientCertificate.Pair()
+
+	if backend.ClientCertificate != nil {
+		pair, err := backend.ClientCertificate.Pair()
 		if err != nil {
 			return nil, fmt.Errorf("%s: clientCertificate.key %w", config.PluginHTTPProxy, err)
 		}
-		own.Certificates = []tls.Certificate{pair}
+		cfg.Certificates = []tls.Certificate{pair}
 	}
-	return own, nil
+	return cfg, nil
 }
 
 // targetMetrics holds the per-target metrics of all APIs.
@@ -280,10 +322,16 @@ type targetMetrics struct {
 
 func newTargetMetrics() *targetMetrics {
 	return &targetMetrics{
-		requests:  counter("target_calls_total", "Requests sent to a backend target, whatever the result.", labelDomain, labelTarget),
-		failures:  counter("target_failures_total", "Requests to a target that got no usable response, by reason. Another target may have served them.", labelDomain, labelTarget, labelReason),
-		ejections: counter("target_ejections_total", "Times that a target was ejected after consecutive failures.", labelDomain, labelTarget),
-		failovers: newSparseCounters("target_overflows_total", "Requests that moved past a target in order, by reason: cap, backoff, overloaded or unreachable.", labelTarget, labelReason),
+		requests: counter("target_calls_total",
+			"Requests sent to a backend target, whatever the result.", labelDomain, labelTarget),
+		failures: counter("target_failures_total",
+			"Requests to a target that got no usable response, by reason. Another target may have served them.",
+			labelDomain, labelTarget, labelReason),
+		ejections: counter("target_ejections_total",
+			"Times that a target was ejected after consecutive failures.", labelDomain, labelTarget),
+		failovers: newSparseCounters("target_overflows_total",
+			"Requests that moved past a target in order, by reason: cap, backoff, overloaded or unreachable.",
+			labelTarget, labelReason),
 	}
 }
 
@@ -291,30 +339,34 @@ func (m *targetMetrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.requests, m.failures, m.ejections, m.failovers}
 }
 
-// forget deletes the metric series of removed targets, that is, those listed in had but not in kept.
-func (m *targetMetrics) forget(domain string, had, kept []string) {
-	for _, target := range had {
+// forget deletes the metric series of removed targets, that is, those listed in before but not in kept.
+func (m *targetMetrics) forget(api string, before, kept []string) {
+	for _, target := range before {
 		if slices.Contains(kept, target) {
 			continue
 		}
-		m.requests.DeleteLabelValues(domain, target)
-		m.ejections.DeleteLabelValues(domain, target)
-		m.failovers.forget(domain, target)
+		m.requests.DeleteLabelValues(api, target)
+		m.ejections.DeleteLabelValues(api, target)
+		m.failovers.forget(api, target)
 		for r := range upstream.Reasons {
-			m.failures.DeleteLabelValues(domain, target, r.String())
+			m.failures.DeleteLabelValues(api, target, r.String())
 		}
 	}
 }
 
-func (m *targetMetrics) observer(domain, target string, log *slog.Logger) *targetObserver {
+func (m *targetMetrics) observer(api, target string, log *slog.Logger) *targetObserver {
 	o := &targetObserver{
-		api: domain, target: target, log: log, failovers: m.failovers,
-		failures: failureLog{log: log, msg: "a backend failed; trying another target", api: domain},
-		requests: m.requests.WithLabelValues(domain, target), ejections: m.ejections.WithLabelValues(domain, target),
+		api:       api,
+		target:    target,
+		log:       log,
+		failovers: m.failovers,
+		failures:  failureLog{log: log, msg: "a backend failed; trying another target", api: api},
+		requests:  m.requests.WithLabelValues(api, target),
+		ejections: m.ejections.WithLabelValues(api, target),
 	}
 	for r := range upstream.Reasons {
 		if r != upstream.NoTarget {
-			o.byReason[r] = m.failures.WithLabelValues(domain, target, r.String())
+			o.byReason[r] = m.failures.WithLabelValues(api, target, r.String())
 		}
 	}
 	return o
@@ -332,14 +384,14 @@ type targetObserver struct {
 }
 
 // Called implements upstream.TargetObserver.
-func (o *targetObserver) Called(err error, goesOn bool) {
+func (o *targetObserver) Called(err error, triesAnother bool) {
 	o.requests.Inc()
 	failed, ok := err.(*upstream.Error)
 	if !ok {
 		return
 	}
 	o.byReason[failed.Reason].Inc()
-	if goesOn { // the final failure is logged with the request
+	if triesAnother { // the final failure is logged with the request
 		o.failures.add(o.target, failed, time.Now())
 	}
 }
@@ -362,10 +414,12 @@ func (o *targetObserver) Changed(c upstream.Change) {
 	if c.Event == upstream.Ejected {
 		o.ejections.Inc()
 	}
+
 	omitted, due := o.lines[c.Event].line(time.Now())
 	if !due {
 		return
 	}
+
 	args := []any{keyDomain, o.api, keyServer, o.target}
 	if c.Cause != nil {
 		args = append(args, keyError, c.Cause)
@@ -373,6 +427,7 @@ func (o *targetObserver) Changed(c upstream.Change) {
 	if c.For > 0 {
 		args = append(args, keySeconds, c.For.Seconds())
 	}
+
 	level := slog.LevelInfo
 	if c.Cause != nil {
 		level = slog.LevelWarn
@@ -385,15 +440,16 @@ func (o *targetObserver) Changed(c upstream.Change) {
 type healthyTargets struct{ proxy *Proxy }
 
 var healthyDesc = prometheus.NewDesc("tollgate_proxy_target_healthy",
-	"1 if a target is in rotation, or 0 after consecutive failures or a failed health check.", []string{labelDomain, labelTarget}, nil)
+	"1 if a target is in rotation, or 0 after consecutive failures or a failed health check.",
+	[]string{labelDomain, labelTarget}, nil)
 
 // Describe implements prometheus.Collector.
 func (healthyTargets) Describe(to chan<- *prometheus.Desc) { to <- healthyDesc }
 
 // Collect implements prometheus.Collector.
 func (h healthyTargets) Collect(to chan<- prometheus.Metric) {
-	for key, d := range h.proxy.table.Load().apis {
-		for target, healthy := range d.backends.healthy() {
+	for key, api := range h.proxy.table.Load().apis {
+		for target, healthy := range api.backends.healthy() {
 			value := 0.0
 			if healthy {
 				value = 1
@@ -414,11 +470,12 @@ type DownTarget struct {
 // Down returns the backends that are failing their health check or whose recent requests have all failed,
 // sorted by API and target.
 func (p *Proxy) Down() (list []DownTarget) {
-	for key, d := range p.table.Load().apis {
-		for target, since := range d.backends.down() {
+	for key, api := range p.table.Load().apis {
+		for target, since := range api.backends.down() {
 			list = append(list, DownTarget{key, target, since})
 		}
 	}
+
 	slices.SortFunc(list, func(a, b DownTarget) int {
 		return cmp.Or(cmp.Compare(a.API, b.API), cmp.Compare(a.Target, b.Target))
 	})
@@ -428,10 +485,10 @@ func (p *Proxy) Down() (list []DownTarget) {
 // ClientCertificates returns the certificates that each API presents to its backends.
 func (p *Proxy) ClientCertificates() map[string][]tls.Certificate {
 	all := map[string][]tls.Certificate{}
-	for key, d := range p.table.Load().apis {
-		for of, c := range d.backends.secured {
-			if of.own.Certificate != "" {
-				all[key] = append(all[key], c.Certificates...)
+	for key, api := range p.table.Load().apis {
+		for certs, cfg := range api.backends.secured {
+			if certs.own.Certificate != "" {
+				all[key] = append(all[key], cfg.Certificates...)
 			}
 		}
 	}

@@ -43,7 +43,7 @@ type Config struct {
 	// Rejected, if set, is called for each request of a known consumer that gets one of the gateway's errors. It must not block.
 	Rejected func(Rejection)
 	// KeyUsed, if set, is called for each request that an API key has authenticated. It must not block.
-	KeyUsed func(who *catalog.Consumer, key *catalog.Key)
+	KeyUsed func(consumer *catalog.Consumer, key *catalog.Key)
 	// Keys looks up consumers by API key. If nil, every key is unknown.
 	Keys plugin.Keys
 	// Logger receives per-request messages at debug level and operational messages at higher levels. The
@@ -185,6 +185,7 @@ func (c *Config) settle() error {
 	if c.ProxyProtocol && len(c.TrustedProxies) == 0 {
 		errs = append(errs, errors.New("ProxyProtocol requires TrustedProxies, because only they may send a PROXY header"))
 	}
+
 	if c.Keys == nil {
 		c.Keys = noKeys{}
 	}
@@ -197,6 +198,7 @@ func (c *Config) settle() error {
 	if c.UpstreamHold == 0 {
 		c.UpstreamHold = 2 * time.Millisecond
 	}
+
 	for _, p := range c.OutOfBounds() {
 		errs = append(errs, p)
 	}
@@ -238,7 +240,7 @@ func (c *Config) OutOfBounds() []*OutOfBounds {
 	var all []*OutOfBounds
 	for _, l := range c.settleLimits() {
 		if l.out {
-			all = append(all, &OutOfBounds{l.Setting, l.value, l.Low, l.High})
+			all = append(all, &OutOfBounds{Setting: l.Setting, Value: l.value, Low: l.Low, High: l.High})
 		}
 	}
 	return all
@@ -248,7 +250,7 @@ func (c *Config) OutOfBounds() []*OutOfBounds {
 type resolvedLimit struct {
 	Limit
 	value any
-	out   bool // value is out of range
+	out   bool
 }
 
 func (c *Config) settleLimits() []resolvedLimit {
@@ -267,7 +269,8 @@ func (c *Config) settleLimits() []resolvedLimit {
 		settle("BodyTimeout", &c.BodyTimeout, 30*time.Second, 10*time.Millisecond, time.Hour),
 		settle("WriteTimeout", &c.WriteTimeout, 30*time.Second, 10*time.Millisecond, time.Hour),
 		settle("IdleTimeout", &c.IdleTimeout, time.Minute, 10*time.Millisecond, time.Hour),
-		settle("TrustedIdleTimeout", &c.TrustedIdleTimeout, min(max(650*time.Second, c.IdleTimeout), time.Hour), 10*time.Millisecond, time.Hour),
+		settle("TrustedIdleTimeout", &c.TrustedIdleTimeout,
+			min(max(650*time.Second, c.IdleTimeout), time.Hour), 10*time.Millisecond, time.Hour),
 		settle("UpstreamMaxConns", &c.UpstreamMaxConns, 1_000, 1, 100_000),
 		settle("UpstreamConnWait", &c.UpstreamConnWait, 50*time.Millisecond, time.Millisecond, 10*time.Second),
 		settle("UpstreamConnectTimeout", &c.UpstreamConnectTimeout, 5*time.Second, time.Millisecond, time.Minute),
@@ -290,7 +293,11 @@ func settle[T int | int64 | time.Duration](name string, v *T, preset, low, high 
 	if *v == 0 {
 		*v = preset
 	}
-	return resolvedLimit{Limit{name, preset, low, high}, *v, *v < low || *v > high}
+	return resolvedLimit{
+		Limit: Limit{Setting: name, Default: preset, Low: low, High: high},
+		value: *v,
+		out:   *v < low || *v > high,
+	}
 }
 
 // Rejection describes a request that got one of the gateway's errors.

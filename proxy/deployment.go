@@ -30,7 +30,7 @@ type Deployment struct {
 	API *config.API
 	// Serial identifies the deployment. Two deployments with the same name and serial have the same content.
 	Serial uint64
-	// Secrets holds the values of Domain.Secrets. If one is missing or unsuitable, the API rejects all requests.
+	// Secrets holds the values of API.Secrets. If one is missing or unsuitable, the API rejects all requests.
 	Secrets map[string]string
 }
 
@@ -51,12 +51,13 @@ type table struct {
 func (p *Proxy) Publish(all []Deployment) error {
 	p.publishing.Lock()
 	defer p.publishing.Unlock()
-	domains, products := split(all)
+
+	apis, products := split(all)
 	old := p.table.Load().apis
-	next := make(map[string]*liveAPI, len(domains))
+	next := make(map[string]*liveAPI, len(apis))
 	var fresh []*liveAPI
 	var errs []error
-	for _, dep := range domains {
+	for _, dep := range apis {
 		if dep.API == nil {
 			errs = append(errs, errors.New("a deployment has no API"))
 			continue
@@ -66,67 +67,88 @@ func (p *Proxy) Publish(all []Deployment) error {
 			errs = append(errs, fmt.Errorf("API %s is deployed twice; serving the first", key))
 			continue
 		}
-		had, of := old[key], products.of(key)
-		if had != nil && had.serial == dep.Serial && maps.Equal(had.secrets, dep.Secrets) && slices.EqualFunc(had.products, of, plugin.Product.Equal) {
-			next[key] = had
+
+		previous := old[key]
+		included := products.of(key)
+		if previous != nil && previous.isCompiledFrom(dep, included) {
+			next[key] = previous
 			continue
 		}
-		d, err := p.compile(dep, of, had)
+
+		api, err := p.compile(dep, included, previous)
 		if err == nil {
-			fresh = append(fresh, d)
+			fresh = append(fresh, api)
 		} else {
 			errs = append(errs, fmt.Errorf("API %s: %w", key, err))
-			d = had
-			if d == nil {
+			api = previous
+			if api == nil {
 				p.metrics.forget(key)
 				continue
 			}
 		}
-		next[key] = d
+		next[key] = api
 	}
+
 	p.metrics.requests.KeepOnly(func(key string) (endpoints []string, deployed, changed bool) {
-		if d := next[key]; d != nil {
-			return d.ids, true, d.series == nil
+		if api := next[key]; api != nil {
+			return api.ids, true, api.series == nil
 		}
 		return nil, false, true
 	})
+
 	var keyParameters plugin.KeyParameters
-	for key, d := range next {
-		keyParameters.Add(d.from.Plugins.APIKey)
-		if old[key] != d {
-			d.unrouted, d.series = p.metrics.requests.Of(key, d.ids)
+	for key, api := range next {
+		keyParameters.Add(api.from.Plugins.APIKey)
+		if old[key] != api {
+			api.unrouted, api.series = p.metrics.requests.Of(key, api.ids)
 		}
 	}
-	mounts, err := mounted(domains, next)
+
+	mounts, err := mounted(apis, next)
 	errs = append(errs, err)
-	hasTOAST := slices.ContainsFunc(domains, func(dep Deployment) bool { return dep.API != nil && !dep.API.IsNative })
-	p.table.Store(&table{next, mounts, keyParameters, hasTOAST})
-	deleted := map[string]bool{}
-	for key, had := range old {
-		if next[key] == had {
-			continue
-		}
-		had.retire()
-		if next[key] == nil {
-			deleted[key] = true
-			p.metrics.forget(key)
-			p.metrics.targets.forget(key, had.backends.labels(), nil)
-		} else {
-			p.metrics.targets.forget(key, had.backends.labels(), next[key].backends.labels())
-		}
-	}
-	if len(deleted) > 0 {
-		p.downstream.Cut(deleted)
-	}
-	for _, d := range fresh {
-		d.backends.start()
+	hasTOAST := slices.ContainsFunc(apis, func(dep Deployment) bool { return dep.API != nil && !dep.API.IsNative })
+	p.table.Store(&table{apis: next, mounts: mounts, keyParameters: keyParameters, hasTOAST: hasTOAST})
+
+	p.retireReplaced(old, next)
+	for _, api := range fresh {
+		api.backends.start()
 	}
 	return errors.Join(errs...)
 }
 
-// compile builds an API's routes, plugins and backends. It takes the products that include the API and, in had,
-// the API's previous deployment, if any.
-func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *liveAPI) (d *liveAPI, err error) {
+// isCompiledFrom reports whether the API already has this document, these secrets and these products.
+func (a *liveAPI) isCompiledFrom(dep Deployment, products []plugin.Product) bool {
+	return a.serial == dep.Serial &&
+		maps.Equal(a.secrets, dep.Secrets) &&
+		slices.EqualFunc(a.products, products, plugin.Product.Equal)
+}
+
+// retireReplaced retires the old APIs that next replaces or omits. Deleted APIs also lose their metrics and their
+// upgraded connections.
+func (p *Proxy) retireReplaced(old, next map[string]*liveAPI) {
+	deleted := map[string]bool{}
+	for key, previous := range old {
+		if next[key] == previous {
+			continue
+		}
+		previous.retire()
+		if next[key] == nil {
+			deleted[key] = true
+			p.metrics.forget(key)
+			p.metrics.targets.forget(key, previous.backends.labels(), nil)
+		} else {
+			p.metrics.targets.forget(key, previous.backends.labels(), next[key].backends.labels())
+		}
+	}
+
+	if len(deleted) > 0 {
+		p.downstream.Cut(deleted)
+	}
+}
+
+// compile builds an API's routes, plugins and backends. It takes the products that include the API, and the API's
+// previous deployment, if any.
+func (p *Proxy) compile(dep Deployment, products []plugin.Product, previous *liveAPI) (api *liveAPI, err error) {
 	source := dep.API
 	if p.cfg.Usage != nil {
 		source = plugin.WithUsagePaths(source, products)
@@ -135,83 +157,134 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *liveAPI)
 	if from.Plugins.HTTPProxy == nil {
 		return nil, errors.New("no HTTP_PROXY: the backend is missing")
 	}
-	d = &liveAPI{proxy: p, key: from.Key, serial: dep.Serial, products: products, sold: make([]salesSeries, len(products)), from: source, metrics: p.metrics.forAPI(from.Key, p.log)}
-	d.secrets, d.lacksSecret = dep.Secrets, unusable != nil
-	if d.lacksSecret {
-		p.log.Warn("the API rejects all requests, because this node cannot use one of its secrets; store it with tollgate secrets put", "domain", from.Key, "error", unusable)
+
+	api = &liveAPI{
+		proxy:    p,
+		key:      from.Key,
+		serial:   dep.Serial,
+		products: products,
+		sold:     make([]salesSeries, len(products)),
+		from:     source,
+		metrics:  p.metrics.forAPI(from.Key, p.log),
 	}
-	d.verbatim = from.VerbatimPath
-	d.secure = from.HTTPSOnly || p.cfg.RequireHTTPS && slices.Contains(from.Schemes, "https") && !slices.Contains(from.Schemes, "http")
-	if d.errors, err = apierror.NewForm(from.Plugins.Errors); err != nil {
+	api.secrets = dep.Secrets
+	api.lacksSecret = unusable != nil
+	if api.lacksSecret {
+		p.log.Warn("the API rejects all requests, because this node cannot use one of its secrets; "+
+			"store it with tollgate secrets put", "domain", from.Key, "error", unusable)
+	}
+	api.verbatim = from.VerbatimPath
+	listsOnlyHTTPS := slices.Contains(from.Schemes, "https") && !slices.Contains(from.Schemes, "http")
+	api.secure = from.HTTPSOnly || (p.cfg.RequireHTTPS && listsOnlyHTTPS)
+	if api.errors, err = apierror.NewForm(from.Plugins.Errors); err != nil {
 		return nil, fmt.Errorf("%s: %w", config.PluginErrors, err)
 	}
-	called := newBackends(p, d.key)
-	d.backends = called
+
+	apiBackends := newBackends(p, api.key) // d is nil once an error has been returned
+	api.backends = apiBackends
 	var before *backends
-	if had != nil {
-		before = had.backends
+	if previous != nil {
+		before = previous.backends
 	}
 	defer func() {
 		if err != nil {
-			called.releaseKeys()
-			p.metrics.targets.forget(from.Key, called.labels(), before.labels()) // any old deployment keeps serving
+			apiBackends.releaseKeys()
+			p.metrics.targets.forget(from.Key, apiBackends.labels(), before.labels()) // any old deployment keeps serving
 		}
 	}()
-	var declares func([]byte) bool
-	if from.GuardRoutes {
-		declares = d.declares
+
+	if api.plugins, err = plugin.NewAPI(p.pluginEnv(api, before), from); err != nil {
+		return nil, err
 	}
-	d.plugins, err = plugin.NewAPI(&plugin.Env{
-		Quota: p.cfg.Quota, Usage: p.cfg.Usage, UsageLimiter: &p.usageLimiter, WaitingRoom: p.waitingRoom, Tokens: p.tokens, Admitted: d.metrics.admitted,
-		Shadowed: d.metrics.shadowed, Unsettled: d.metrics.unsettled, OverReserve: d.metrics.overReserve, OverQuota: d.metrics.overQuota,
-		Slots: p.cfg.Places, Running: &d.metrics.running, Keys: p.cfg.Keys, Products: products, Latest: func() *plugin.API { return p.pluginsOf(from.Key) },
-		Servers: func(from *config.HTTPProxy) (*upstream.Group, error) { return called.group(from, before) }, Upstream: &d.metrics.upstream,
-		Retries: &plugin.Retries{InFlight: d.requests, Rejected: d.metrics.notRetried},
-		PreAPI:  &d.metrics.preAPI, Ended: d.metrics.preEnded,
-		Serves: d.serves, Declares: declares, Mounted: func(host, path []byte) bool {
+	if api.metadata, err = api.plugins.MetadataChain(); err != nil {
+		return nil, err
+	}
+	if api.metadata != nil {
+		api.metadataURL = from.Resource().Mount.String()
+	}
+
+	if err = api.compileEndpoints(from); err != nil {
+		return nil, err
+	}
+	return api, nil
+}
+
+// pluginEnv returns everything that an API's plugins need from the proxy. The previous backends may be nil.
+func (p *Proxy) pluginEnv(api *liveAPI, previous *backends) *plugin.Env {
+	var declares func([]byte) bool
+	if api.from.GuardRoutes {
+		declares = api.declares
+	}
+
+	return &plugin.Env{
+		Quota:        p.cfg.Quota,
+		Usage:        p.cfg.Usage,
+		UsageLimiter: &p.usageLimiter,
+		WaitingRoom:  p.waitingRoom,
+		Tokens:       p.tokens,
+		Admitted:     api.metrics.admitted,
+		Shadowed:     api.metrics.shadowed,
+		Unsettled:    api.metrics.unsettled,
+		OverReserve:  api.metrics.overReserve,
+		OverQuota:    api.metrics.overQuota,
+		Slots:        p.cfg.Places,
+		Running:      &api.metrics.running,
+		Keys:         p.cfg.Keys,
+		Products:     api.products,
+		Latest:       func() *plugin.API { return p.pluginsOf(api.key) },
+		Servers:      func(to *config.HTTPProxy) (*upstream.Group, error) { return api.backends.group(to, previous) },
+		Upstream:     &api.metrics.upstream,
+		Retries:      &plugin.Retries{InFlight: api.requests, Rejected: api.metrics.notRetried},
+		PreAPI:       &api.metrics.preAPI,
+		Ended:        api.metrics.preEnded,
+		Serves:       api.serves,
+		Declares:     declares,
+		Mounted: func(host, path []byte) bool {
 			found, ok, err := p.table.Load().mounts.Find(host, path, path)
 			return err == nil && ok && found.Path > 0
 		},
-		PreAPIServer: called.preAPI, Providers: called.providerKeys,
-		Lingering: &p.lingering, Funds: p.cfg.Funds, Spent: p.metrics.llm.of(from.Key),
-		Invalid: &d.metrics.invalid, BodyBuffer: p.cfg.BodyBuffer, Spelled: decoded,
-	}, from)
-	if err != nil {
-		return nil, err
+		PreAPIServer: api.backends.preAPI,
+		Providers:    api.backends.providerKeys,
+		Lingering:    &p.lingering,
+		Funds:        p.cfg.Funds,
+		Spent:        p.metrics.llm.of(api.key),
+		Invalid:      &api.metrics.invalid,
+		BodyBuffer:   p.cfg.BodyBuffer,
+		Spelled:      decoded,
 	}
-	if d.metadata, err = d.plugins.MetadataChain(); err != nil {
-		return nil, err
-	} else if d.metadata != nil {
-		d.metadataURL = from.Resource().Mount.String()
-	}
+}
+
+// compileEndpoints builds each endpoint's plugin chain, and the routing table.
+func (a *liveAPI) compileEndpoints(from *config.API) (err error) {
 	for i := range from.Endpoints {
 		e := &from.Endpoints[i]
 		var chain *plugin.Chain
 		if !e.Closed {
-			if chain, err = d.plugins.Chain(e); err != nil {
-				return nil, err
+			if chain, err = a.plugins.Chain(e); err != nil {
+				return err
 			}
 		}
-		d.chains = append(d.chains, chain)
-		d.ids = append(d.ids, e.ID())
-		d.bodyLimits = append(d.bodyLimits, p.bodyLimit(from.Proxy(e), chain))
+		a.chains = append(a.chains, chain)
+		a.ids = append(a.ids, e.ID())
+		a.bodyLimits = append(a.bodyLimits, a.proxy.bodyLimit(from.Proxy(e), chain))
 		if from.PublicURLs != nil {
-			d.bases = append(d.bases, baseOf(from.Proxy(e)))
+			a.bases = append(a.bases, baseOf(from.Proxy(e)))
 		}
 	}
-	d.addTools(from.Endpoints)
+	a.addTools(from.Endpoints)
+
 	newTable := route.NewTable
 	if from.GuardRoutes {
 		newTable = route.NewGuardedTable
 	}
-	d.routes, err = newTable(routesOf(from.Endpoints))
-	return d, err
+	a.routes, err = newTable(routesOf(from.Endpoints))
+	return err
 }
 
 // pluginsOf returns the plugins of a deployed API, or nil.
 func (p *Proxy) pluginsOf(key string) *plugin.API {
-	if d := p.table.Load().apis[key]; d != nil {
-		return d.plugins
+	if api := p.table.Load().apis[key]; api != nil {
+		return api.plugins
 	}
 	return nil
 }
@@ -258,6 +331,7 @@ func decoded(pattern string) string {
 		}
 		b.WriteByte(c)
 	}
+
 	if !utf8.ValidString(b.String()) {
 		return pattern
 	}
@@ -291,7 +365,7 @@ type liveAPI struct {
 	metrics  *apiMetrics
 	// secure is true if the API requires HTTPS.
 	secure bool
-	// verbatim is config.Domain.VerbatimPath.
+	// verbatim is config.API.VerbatimPath.
 	verbatim bool
 	// lacksSecret is true if the API cannot be served with secrets, which is Deployment.Secrets.
 	lacksSecret bool
@@ -309,37 +383,37 @@ type liveAPI struct {
 }
 
 // hold keeps the API's backend connections open until release is called.
-func (d *liveAPI) hold() { d.inFlight.Add(1) }
+func (a *liveAPI) hold() { a.inFlight.Add(1) }
 
 // requests returns the number of in-flight requests.
-func (d *liveAPI) requests() int64 { return d.inFlight.Load() - d.tunnels.Load() }
+func (a *liveAPI) requests() int64 { return a.inFlight.Load() - a.tunnels.Load() }
 
-func (d *liveAPI) release() {
-	if d.inFlight.Add(-1) == 0 && d.retired.Load() {
-		d.backends.closeIdle()
+func (a *liveAPI) release() {
+	if a.inFlight.Add(-1) == 0 && a.retired.Load() {
+		a.backends.closeIdle()
 	}
 }
 
 // retire stops the health checks and arranges for the backend connections to close after the last request. A
 // request that has just looked up the API may still take a reference afterwards, so idle connections are closed
 // every time the reference count drops to zero.
-func (d *liveAPI) retire() {
-	d.retired.Store(true)
-	d.backends.stop()
-	d.retireSold()
-	if d.inFlight.Load() == 0 {
-		d.backends.closeIdle()
+func (a *liveAPI) retire() {
+	a.retired.Store(true)
+	a.backends.stop()
+	a.retireSold()
+	if a.inFlight.Load() == 0 {
+		a.backends.closeIdle()
 	}
 }
 
 // serves implements plugin.Env.Serves.
-func (d *liveAPI) serves(target []byte) bool {
-	return d.servesWith(target, func(string) bool { return true })
+func (a *liveAPI) serves(target []byte) bool {
+	return a.servesWith(target, func(string) bool { return true })
 }
 
 // declares implements plugin.Env.Declares.
-func (d *liveAPI) declares(target []byte) bool {
-	return d.servesWith(target, func(pattern string) bool {
+func (a *liveAPI) declares(target []byte) bool {
+	return a.servesWith(target, func(pattern string) bool {
 		first, _, _ := strings.Cut(pattern[1:], "/")
 		return !strings.ContainsAny(first, "*?{")
 	})
@@ -347,7 +421,7 @@ func (d *liveAPI) declares(target []byte) bool {
 
 // servesWith reports whether an open endpoint whose pattern fits serves a target. It ignores OPTIONS endpoints, which
 // exist for CORS preflights and often match every path.
-func (d *liveAPI) servesWith(target []byte, fits func(pattern string) bool) bool {
+func (a *liveAPI) servesWith(target []byte, fits func(pattern string) bool) bool {
 	if end := bytes.IndexAny(target, "?#"); end >= 0 {
 		target = target[:end]
 	}
@@ -358,8 +432,9 @@ func (d *liveAPI) servesWith(target []byte, fits func(pattern string) bool) bool
 	if path == "" {
 		path = "/"
 	}
+
 	for _, method := range [...]string{"GET", "POST", "PUT", "DELETE", "HEAD", "PATCH"} {
-		if i, ok := d.routes.Find(method, path); ok && d.chains[i] != nil && fits(d.from.Endpoints[i].Pattern) {
+		if i, ok := a.routes.Find(method, path); ok && a.chains[i] != nil && fits(a.from.Endpoints[i].Pattern) {
 			return true
 		}
 	}
@@ -367,55 +442,57 @@ func (d *liveAPI) servesWith(target []byte, fits func(pattern string) bool) bool
 }
 
 // hasEndpoint reports whether the method and decoded path lead to an endpoint that is not closed.
-func (d *liveAPI) hasEndpoint(method, path string) bool {
-	i, ok := d.routes.Find(method, path)
-	return ok && d.chains[i] != nil
+func (a *liveAPI) hasEndpoint(method, path string) bool {
+	i, ok := a.routes.Find(method, path)
+	return ok && a.chains[i] != nil
 }
 
 // Name implements server.Owner.
-func (d *liveAPI) Name() string { return d.key }
+func (a *liveAPI) Name() string { return a.key }
 
 // Hold implements server.Owner.
-func (d *liveAPI) Hold() { d.hold() }
+func (a *liveAPI) Hold() { a.hold() }
 
 // Release implements server.Owner.
-func (d *liveAPI) Release() { d.release() }
+func (a *liveAPI) Release() { a.release() }
 
 // Opened implements server.Owner.
-func (d *liveAPI) Opened(change float64) {
-	d.metrics.tunnels.Add(change)
-	d.tunnels.Add(int64(change))
+func (a *liveAPI) Opened(change float64) {
+	a.metrics.tunnels.Add(change)
+	a.tunnels.Add(int64(change))
 }
 
 // Deployed implements server.Owner.
-func (d *liveAPI) Deployed() bool { return d.proxy.table.Load().apis[d.key] != nil }
+func (a *liveAPI) Deployed() bool { return a.proxy.table.Load().apis[a.key] != nil }
 
 // mounted builds the table that maps URLs to APIs. Current documents never share a public URL, but an API that
 // failed to compile is still serving an older document. Such an API's URLs are added last, so that they lose
 // any conflict.
 func mounted(deployed []Deployment, served map[string]*liveAPI) (t vhost.Table[*liveAPI], err error) {
 	var errs []error
-	for _, older := range []bool{false, true} {
+	for _, outdated := range []bool{false, true} {
 		for _, dep := range deployed {
 			if dep.API == nil {
 				continue
 			}
-			d := served[dep.API.Key]
-			if d == nil || older != (d.serial != dep.Serial) {
+			api := served[dep.API.Key]
+			if api == nil || outdated != (api.serial != dep.Serial) {
 				continue
 			}
-			if !d.from.OnlyPublicURLs {
-				t.SetKey(d.key, d)
+
+			if !api.from.OnlyPublicURLs {
+				t.SetKey(api.key, api)
 			}
-			if d.from.GuardRoutes {
-				t.Guard(d)
+			if api.from.GuardRoutes {
+				t.Guard(api)
 			}
-			if d.from.RequireSlash {
-				t.RequireSlash(d)
+			if api.from.RequireSlash {
+				t.RequireSlash(api)
 			}
-			for _, u := range d.from.Mounts() {
-				if !t.Add(u.Host, u.Path, u.String(), d) {
-					errs = append(errs, fmt.Errorf("API %s: its previous revision has the public URL %s, which now belongs to another API", d.key, u))
+			for _, u := range api.from.Mounts() {
+				if !t.Add(u.Host, u.Path, u.String(), api) {
+					errs = append(errs, fmt.Errorf("API %s: its previous revision has the public URL %s, which now belongs to another API",
+						api.key, u))
 				}
 			}
 		}
@@ -425,15 +502,16 @@ func mounted(deployed []Deployment, served map[string]*liveAPI) (t vhost.Table[*
 
 // mount returns the API for the request's URL, or nil if there is none, and strips the API's prefix from the
 // path and its API key from the query. It returns both an API and an error if the path is ambiguous.
-func (c *exchange) mount() (*liveAPI, error) {
-	r := &c.Request
+func (e *exchange) mount() (*liveAPI, error) {
+	r := &e.Request
 	if len(r.Path) == 0 { // the head was unreadable
 		return nil, nil
 	}
-	if h := c.proxy.handover.Load(); h != nil {
-		c.awaitHandover(*h)
+	if h := e.proxy.handover.Load(); h != nil {
+		e.awaitHandover(*h)
 	}
-	t := c.proxy.table.Load()
+
+	t := e.proxy.table.Load()
 	found, ok, err := t.mounts.Find(r.Host, r.Path, r.Route)
 	if !ok {
 		return nil, err
@@ -441,20 +519,22 @@ func (c *exchange) mount() (*liveAPI, error) {
 	if err == nil && r.Unescaped != nil {
 		err = t.checkDecodedMount(r, found)
 	}
-	c.matched = match{table: t, path: r.Path, route: r.Route}
+
+	e.matched = match{table: t, path: r.Path, route: r.Route}
 	r.Mount(found.Path, found.Route)
-	found.API.plugins.TakeKey(&c.Exchange)
-	c.Upstream.Forwarded.Mounted, c.publicURL = r.Mounted, found.URL
+	found.API.plugins.TakeKey(&e.Exchange)
+	e.Upstream.Forwarded.Mounted = r.Mounted
+	e.publicURL = found.URL
 	return found.API, err
 }
 
 // keyParameters returns the query parameters that may hold an API key. A request that matches no route may have
 // been meant for any API.
-func (c *exchange) keyParameters() plugin.KeyParameters {
-	if c.chain == nil {
-		return c.proxy.table.Load().keyParameters
+func (e *exchange) keyParameters() plugin.KeyParameters {
+	if e.chain == nil {
+		return e.proxy.table.Load().keyParameters
 	}
-	return c.api.plugins.KeyParameters()
+	return e.api.plugins.KeyParameters()
 }
 
 // WithoutKeys returns the path and query of a URL on the given host, without any API key in the query.
@@ -471,9 +551,9 @@ func (p *Proxy) WithoutKeys(host string, u *url.URL) string {
 
 // keepBase corrects the X-Forwarded-Prefix value for endpoint i. If the public URL ends with the backend's base
 // path, the backend still sees that part of the path, so it is left out of the prefix.
-func (c *exchange) keepBase(i int) {
-	if c.publicURL != "" {
-		c.Upstream.Forwarded.Mounted = bytes.TrimSuffix(c.Request.Mounted, c.api.bases[i])
+func (e *exchange) keepBase(i int) {
+	if e.publicURL != "" {
+		e.Upstream.Forwarded.Mounted = bytes.TrimSuffix(e.Request.Mounted, e.api.bases[i])
 	}
 }
 
@@ -482,7 +562,7 @@ func baseOf(from *config.HTTPProxy) []byte {
 	base := ""
 	for i, target := range from.Servers() {
 		u, err := url.Parse(target.URL)
-		if err != nil || i > 0 && strings.TrimRight(u.EscapedPath(), "/") != base {
+		if err != nil || (i > 0 && strings.TrimRight(u.EscapedPath(), "/") != base) {
 			return nil
 		}
 		base = strings.TrimRight(u.EscapedPath(), "/")
@@ -497,27 +577,27 @@ type products []offer
 type offer struct {
 	from   *config.API
 	limits []quota.Limit
-	takes  func(domain string) bool
+	takes  func(api string) bool
 }
 
 // split separates APIs from products.
-func split(all []Deployment) (domains []Deployment, offers products) {
+func split(all []Deployment) (apis []Deployment, offers products) {
 	for _, dep := range all {
 		if dep.API != nil && dep.API.Product != nil {
-			offers = append(offers, offer{dep.API, dep.API.AllLimits(), dep.API.Product.Index()})
+			offers = append(offers, offer{from: dep.API, limits: dep.API.AllLimits(), takes: dep.API.Product.Index()})
 		} else {
-			domains = append(domains, dep)
+			apis = append(apis, dep)
 		}
 	}
 	slices.SortFunc(offers, func(a, b offer) int { return strings.Compare(a.from.Key, b.from.Key) })
-	return domains, offers
+	return apis, offers
 }
 
 // of returns the products that include an API.
-func (p products) of(domain string) (list []plugin.Product) {
+func (p products) of(api string) (list []plugin.Product) {
 	for i := range p {
-		if p[i].takes(domain) {
-			list = append(list, plugin.ProductOf(p[i].from, p[i].limits, domain))
+		if p[i].takes(api) {
+			list = append(list, plugin.ProductOf(p[i].from, p[i].limits, api))
 		}
 	}
 	return list
@@ -531,29 +611,32 @@ type salesSeries struct {
 }
 
 // soldBy returns the series for a product's requests, or nil if the product does not include this API.
-func (d *liveAPI) soldBy(product string) *reqstats.Series {
-	i, ok := slices.BinarySearchFunc(d.products, product, func(p plugin.Product, key string) int { return strings.Compare(p.Key, key) })
+func (a *liveAPI) soldBy(product string) *reqstats.Series {
+	i, ok := slices.BinarySearchFunc(a.products, product, func(p plugin.Product, key string) int {
+		return strings.Compare(p.Key, key)
+	})
 	if !ok {
 		return nil
 	}
-	if s := d.sold[i].Load(); s != nil {
+	if s := a.sold[i].Load(); s != nil {
 		return s
 	}
-	stats := d.proxy.cfg.Stats
-	s := stats.Series(product, d.key)
-	if !d.sold[i].CompareAndSwap(nil, s) {
+
+	stats := a.proxy.cfg.Stats
+	s := stats.Series(product, a.key)
+	if !a.sold[i].CompareAndSwap(nil, s) {
 		stats.Retire(s) // another request won the race
-		return d.sold[i].Load()
+		return a.sold[i].Load()
 	}
-	if d.retired.Load() { // retireSold may have missed the series
+	if a.retired.Load() { // retireSold may have missed the series
 		stats.Retire(s)
 	}
 	return s
 }
 
 // retireSold retires the series that soldBy created. The API must already be retired.
-func (d *liveAPI) retireSold() {
-	for i := range d.sold {
-		d.proxy.cfg.Stats.Retire(d.sold[i].Load())
+func (a *liveAPI) retireSold() {
+	for i := range a.sold {
+		a.proxy.cfg.Stats.Retire(a.sold[i].Load())
 	}
 }

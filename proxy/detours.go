@@ -19,24 +19,34 @@ const maxProbes = 500_000
 // lead another route to the backend URLs that a route protects. Detours takes sample requests of each protected
 // endpoint, works backwards from their backend URLs to other requests, and routes those. Every detour that it reports
 // exists, but it may miss some.
-func Detours(d *config.API) []reader.Detour {
-	s := &detourSearch{api: d, reported: map[[2]int]bool{}, probes: maxProbes}
+func Detours(api *config.API) []reader.Detour {
+	s := &detourSearch{api: api, reported: map[[2]int]bool{}, probes: maxProbes}
 	if !s.readMappings() {
 		return nil
 	}
+
 	var err error
-	if s.routes, err = route.NewGuardedTable(routesOf(d.Endpoints)); err != nil {
+	if s.routes, err = route.NewGuardedTable(routesOf(api.Endpoints)); err != nil {
 		return nil
 	}
-	isClosed := func(r route.Route) bool { return d.Endpoints[r.Index].Closed }
-	if s.open, err = route.NewGuardedTable(slices.DeleteFunc(routesOf(d.Endpoints), isClosed)); err != nil {
+	isClosed := func(r route.Route) bool { return api.Endpoints[r.Index].Closed }
+	if s.open, err = route.NewGuardedTable(slices.DeleteFunc(routesOf(api.Endpoints), isClosed)); err != nil {
 		return nil
 	}
+
 	s.sampleResults()
-	unprotected := &config.Endpoint{Access: &config.Access{}, Plugins: config.EndpointPlugins{ForwardAuth: &config.ForwardAuth{Enabled: new(false)}}}
-	for i := range d.Endpoints {
+	unprotected := &config.Endpoint{
+		Access:  &config.Access{},
+		Plugins: config.EndpointPlugins{ForwardAuth: &config.ForwardAuth{Enabled: new(false)}},
+	}
+	for i := range api.Endpoints {
+		e := &api.Endpoints[i]
 		// A closed catch-all only says that the other routes are the whole API.
-		if e := &d.Endpoints[i]; s.probes > 0 && s.mappings[i] != nil && d.Lacks(unprotected, e) != "" && !(e.Closed && e.Pattern == "/**") {
+		isClosedCatchAll := e.Closed && e.Pattern == "/**"
+		if s.probes <= 0 || s.mappings[i] == nil || isClosedCatchAll {
+			continue
+		}
+		if api.Lacks(unprotected, e) != "" {
 			s.searchAround(i)
 		}
 	}
@@ -75,22 +85,28 @@ func (s *detourSearch) readMappings() bool {
 		bases string
 		rule  config.URIRewrite
 	}
-	d, known := s.api, map[key]*mapping{}
-	s.mappings = make([]*mapping, len(d.Endpoints))
-	for i := range d.Endpoints {
-		e := &d.Endpoints[i]
+	api := s.api
+	known := map[key]*mapping{}
+	s.mappings = make([]*mapping, len(api.Endpoints))
+	for i := range api.Endpoints {
+		e := &api.Endpoints[i]
 		if e.Plugins.Mock != nil && !e.Closed {
 			continue
 		}
-		bases := basesOf(d.Proxy(e))
-		k := key{strings.Join(bases, " "), *cmp.Or(e.Plugins.URIRewrite, d.Plugins.URIRewrite, &config.URIRewrite{})}
+
+		bases := basesOf(api.Proxy(e))
+		k := key{strings.Join(bases, " "), *cmp.Or(e.Plugins.URIRewrite, api.Plugins.URIRewrite, &config.URIRewrite{})}
 		if known[k] == nil {
 			known[k] = newMapping(bases, k.rule, e.Pattern)
 			s.distinct = append(s.distinct, known[k])
 		}
 		s.mappings[i] = known[k]
 	}
-	return len(s.distinct) > 1 || len(s.distinct) == 1 && s.distinct[0].rule != nil
+
+	if len(s.distinct) == 1 {
+		return s.distinct[0].rule != nil
+	}
+	return len(s.distinct) > 1
 }
 
 // basesOf identifies each target by its virtual host, address and base path.
@@ -171,11 +187,13 @@ type protectedRequest struct {
 
 // searchAround looks for detours around one endpoint.
 func (s *detourSearch) searchAround(protected int) {
-	e, pattern := &s.api.Endpoints[protected], s.routes.Pattern(protected)
+	e := &s.api.Endpoints[protected]
+	pattern := s.routes.Pattern(protected)
 	methods := []string{e.Method}
 	if e.Method == config.AnyMethod {
 		methods = []string{"GET", "POST", "PUT", "PATCH", "DELETE"}
 	}
+
 	paths := samplesOf(pattern)
 	for _, path := range s.results { // a rewrite may lead to just a few of the endpoint's paths
 		s.probes--
@@ -183,17 +201,19 @@ func (s *detourSearch) searchAround(protected int) {
 			paths = append(paths, path)
 		}
 	}
+
 	for _, path := range paths {
 		for _, method := range methods {
 			if at, found := s.routes.Find(method, path); !found || at != protected {
 				continue
 			}
+
 			via := s.mappings[protected]
 			if wider, found := s.open.Find(method, path); e.Closed && found { // where the request would have gone
 				via = cmp.Or(s.mappings[wider], via)
 			}
 			for _, base := range via.bases {
-				s.probe(protectedRequest{protected, method, path, via, base})
+				s.probe(protectedRequest{endpoint: protected, method: method, path: path, via: via, base: base})
 			}
 		}
 	}
@@ -212,12 +232,14 @@ func samplesOf(p *route.Pattern) (paths []string) {
 }
 
 // probe records a detour for each less protected endpoint that can reach the request's backend URL.
-func (s *detourSearch) probe(t protectedRequest) {
-	forwarded, ok := t.via.apply(t.path)
+func (s *detourSearch) probe(sample protectedRequest) {
+	forwarded, ok := sample.via.apply(sample.path)
 	if !ok {
 		return
 	}
-	backendURL, protected := t.base+forwarded, &s.api.Endpoints[t.endpoint]
+
+	backendURL := sample.base + forwarded
+	protected := &s.api.Endpoints[sample.endpoint]
 	for _, m := range s.distinct {
 		for _, base := range m.bases {
 			s.probes--
@@ -228,32 +250,51 @@ func (s *detourSearch) probe(t protectedRequest) {
 			if !ok || !strings.HasPrefix(want, "/") {
 				continue
 			}
+
 			for _, path := range m.sources(want) {
-				at, found := s.routes.Find(t.method, path)
-				if !found || s.mappings[at] != m || s.reported[[2]int{at, t.endpoint}] {
+				at, found := s.routes.Find(sample.method, path)
+				if !found || s.mappings[at] != m || s.reported[[2]int{at, sample.endpoint}] {
+					continue
+				}
+				if got, ok := m.apply(path); !ok || got != want {
 					continue
 				}
 				through := &s.api.Endpoints[at]
-				if got, ok := m.apply(path); ok && got == want && s.api.Lacks(through, protected) != "" && !s.routes.Ambiguous(t.method, path, at) && !s.isIntended(t, at, base) {
-					s.found = append(s.found, reader.Detour{Method: t.method, Path: path, ProtectedPath: t.path, Through: through, Protected: protected})
-					s.reported[[2]int{at, t.endpoint}] = true
+				isLessProtected := s.api.Lacks(through, protected) != ""
+				if !isLessProtected || s.routes.Ambiguous(sample.method, path, at) || s.isIntended(sample, at, base) {
+					continue
 				}
+
+				s.found = append(s.found, reader.Detour{
+					Method:        sample.method,
+					Path:          path,
+					ProtectedPath: sample.path,
+					Through:       through,
+					Protected:     protected,
+				})
+				s.reported[[2]int{at, sample.endpoint}] = true
 			}
 		}
 	}
 }
 
 // isIntended recognizes the usual ways of closing a detour, which would otherwise count as detours themselves.
-func (s *detourSearch) isIntended(t protectedRequest, through int, base string) bool {
-	m, protected := s.mappings[through], &s.api.Endpoints[t.endpoint]
+func (s *detourSearch) isIntended(sample protectedRequest, through int, base string) bool {
+	m := s.mappings[through]
+	protected := &s.api.Endpoints[sample.endpoint]
 	prefix := literalPrefix(s.api.Endpoints[through].Pattern, "{*?") + "/"
 	if !protected.Closed {
 		// /old/admin/** guards a part of /old/**, and doesn't mean that the backend has paths below /old.
-		rewritten, _ := m.apply(t.path)
-		return t.via.rule == nil && prefix != "/" && strings.HasPrefix(t.path, prefix) && rewritten != t.path
+		rewritten, _ := m.apply(sample.path)
+		return sample.via.rule == nil && prefix != "/" && strings.HasPrefix(sample.path, prefix) && rewritten != sample.path
 	}
+
 	// A route or rewrite that spells out the closed paths is meant to be the only way to them.
-	closed, _ := t.via.apply(literalPrefix(protected.Pattern, "{*?") + "/")
+	closed, _ := sample.via.apply(literalPrefix(protected.Pattern, "{*?") + "/")
+	if closed == "/" {
+		return false
+	}
+	closedURL := sample.base + closed
 	spelled, _ := m.apply(prefix)
-	return closed != "/" && (strings.HasPrefix(base+spelled, t.base+closed) || strings.HasPrefix(base+m.fixed+"/", t.base+closed))
+	return strings.HasPrefix(base+spelled, closedURL) || strings.HasPrefix(base+m.fixed+"/", closedURL)
 }

@@ -18,17 +18,18 @@ var (
 
 // checkEncodedSlashes validates a head that failed with httpreq.ErrSlash. That error stands, whatever else is wrong with
 // the request, unless its API allows encoded slashes.
-func (c *exchange) checkEncodedSlashes() error {
-	r := &c.Request
-	err := r.CheckEncodedSlashes(&c.head, c.proxy.cfg.MaxHeaderFields)
+func (e *exchange) checkEncodedSlashes() error {
+	r := &e.Request
+	err := r.CheckEncodedSlashes(&e.head, e.proxy.cfg.MaxHeaderFields)
 	if err != nil {
-		r.Salvage(&c.head)
+		r.Salvage(&e.head)
 	}
-	if d := c.addressee(); d != nil && d.from.AllowEncodedSlashes {
+
+	if api := e.addressee(); api != nil && api.from.AllowEncodedSlashes {
 		return err
 	}
 	if err == nil {
-		r.Salvage(&c.head)
+		r.Salvage(&e.head)
 	}
 	return httpreq.ErrSlash
 }
@@ -46,13 +47,15 @@ func (t *table) checkDecodedMount(r *httpreq.Request, found vhost.Found[*liveAPI
 }
 
 // decodesToEndpoint reports whether the decoded path leads to no endpoint other than i.
-func (c *exchange) decodesToEndpoint(i int) bool {
-	d, method := c.api, c.Request.Method
-	path := unsafe.String(unsafe.SliceData(c.Request.Unescaped), len(c.Request.Unescaped)) // see route
-	other, ok := d.routes.Find(method, path)
+func (e *exchange) decodesToEndpoint(i int) bool {
+	api := e.api
+	method := e.Request.Method
+	path := unsafe.String(unsafe.SliceData(e.Request.Unescaped), len(e.Request.Unescaped)) // see route
+	other, ok := api.routes.Find(method, path)
 	if !ok {
 		other = i
 	}
-	harmless := other == i || d.ids[other] == "/**" && d.from.Endpoints[i].ExtendsCatchAll
-	return harmless && !d.routes.Ambiguous(method, path, other)
+
+	harmless := other == i || (api.ids[other] == "/**" && api.from.Endpoints[i].ExtendsCatchAll)
+	return harmless && !api.routes.Ambiguous(method, path, other)
 }

@@ -39,7 +39,7 @@ type progress struct {
 	counted         clientlimit.Request
 	address, prefix []byte
 	// api and chain are nil until the API and the endpoint have been found. The exchange holds a reference
-	// to domain.
+	// to the API.
 	api   *liveAPI
 	chain *plugin.Chain
 	// endpoint is the endpoint ID for logs, or empty before routing.
@@ -79,47 +79,56 @@ type progress struct {
 }
 
 func (p *Proxy) begin(downstream server.Downstream) *exchange {
-	c := p.requests.Get().(*exchange)
-	c.downstream = downstream
-	c.name()
-	c.series = p.metrics.requests.Unknown
-	return c
+	e := p.requests.Get().(*exchange)
+	e.downstream = downstream
+	e.name()
+	e.series = p.metrics.requests.Unknown
+	return e
 }
 
-func (p *Proxy) release(c *exchange) {
-	if c.api != nil {
-		c.api.release()
+func (p *Proxy) release(e *exchange) {
+	if e.api != nil {
+		e.api.release()
 	}
-	c.bodyBuffer.Held.Release()
-	c.releaseWaitingBody()
-	if c.decoded != nil {
-		c.decoded.Release()
+	e.bodyBuffer.Held.Release()
+	e.releaseWaitingBody()
+	if e.decoded != nil {
+		e.decoded.Release()
 	}
-	if u := c.Upstream.Coming; u != nil { // the upload was never started
+	if u := e.Upstream.Coming; u != nil { // the upload was never started
 		u.Close()
 	}
-	c.counted.End()
-	c.Exchange.Reset()
-	c.head.Reset()
-	c.progress = progress{proxy: p, head: c.head, bodyBuffer: server.BodyBuffer{Held: c.bodyBuffer.Held}, address: c.address[:0], prefix: c.prefix[:0], rejection: c.rejection[:0]}
-	p.requests.Put(c)
+	e.counted.End()
+
+	e.Exchange.Reset()
+	e.head.Reset()
+	e.progress = progress{
+		proxy:      p,
+		head:       e.head,
+		bodyBuffer: server.BodyBuffer{Held: e.bodyBuffer.Held},
+		address:    e.address[:0],
+		prefix:     e.prefix[:0],
+		rejection:  e.rejection[:0],
+	}
+	p.requests.Put(e)
 }
 
 // whole runs the request pipeline. Every check that doesn't need the body runs before the body is read.
-func (c *exchange) whole() error {
-	if err := c.admit(); err != nil || c.responded {
+func (e *exchange) whole() error {
+	if err := e.admit(); err != nil || e.responded {
 		return err
 	}
-	if err := c.readBody(); err != nil {
+	if err := e.readBody(); err != nil {
 		return err
 	}
-	c.guardUpload()
-	err := c.unlessLeft(c.chain.Finish(&c.Exchange))
+
+	e.guardUpload()
+	err := e.unlessLeft(e.chain.Finish(&e.Exchange))
 	if err != nil {
-		var cut *upstream.SourceError
-		if errors.As(err, &cut) {
-			c.By = "" // the client is at fault, not a plugin
-			return body.Rejection(cut.Err)
+		var uploadErr *upstream.SourceError
+		if errors.As(err, &uploadErr) {
+			e.By = "" // the client is at fault, not a plugin
+			return body.Rejection(uploadErr.Err)
 		}
 	}
 	return err
@@ -127,23 +136,25 @@ func (c *exchange) whole() error {
 
 // locate validates the request head and finds its API. It looks for the API even if the head is invalid,
 // because a browser script can only read the error if it carries the API's CORS headers.
-func (c *exchange) locate() error {
-	err := c.check(c.downstream.ReadHead(&c.head))
-	c.identify(err == nil)
-	c.settleID()
-	c.beginTrace()
-	if c.Request.Asterisk {
+func (e *exchange) locate() error {
+	err := e.check(e.downstream.ReadHead(&e.head))
+	e.identify(err == nil)
+	e.settleID()
+	e.beginTrace()
+	if e.Request.Asterisk {
 		return err
 	}
-	d, unclear := c.mount()
+
+	api, mountErr := e.mount()
 	switch {
-	case d != nil:
-		c.api, c.series = d, d.unrouted
-		d.hold()
-		err = cmp.Or(err, unclear)
-	case err == nil && unclear != nil:
-		err = unclear
-	case err == nil && c.proxy.table.Load().hasTOAST:
+	case api != nil:
+		e.api = api
+		e.series = api.unrouted
+		api.hold()
+		err = cmp.Or(err, mountErr)
+	case err == nil && mountErr != nil:
+		err = mountErr
+	case err == nil && e.proxy.table.Load().hasTOAST:
 		err = apierror.UnknownAPI
 	case err == nil:
 		err = apierror.NoAPI
@@ -152,34 +163,35 @@ func (c *exchange) locate() error {
 }
 
 // check validates the request head. If err is not nil, the head could not be read and validation is skipped.
-func (c *exchange) check(err error) error {
+func (e *exchange) check(err error) error {
 	if err == nil {
-		if err = c.Request.Check(&c.head, c.proxy.cfg.MaxHeaderFields); err == apierror.UnknownMethod {
-			return c.checkExtension()
+		err = e.Request.Check(&e.head, e.proxy.cfg.MaxHeaderFields)
+		if err == apierror.UnknownMethod {
+			return e.checkExtension()
 		}
 	}
 	if err != nil {
-		return c.salvage(err)
+		return e.salvage(err)
 	}
 	return nil
 }
 
 // salvage handles a head that failed validation, and returns the error that remains, if any.
-func (c *exchange) salvage(err error) error {
+func (e *exchange) salvage(err error) error {
 	if err == httpreq.ErrSlash {
-		return c.checkEncodedSlashes()
+		return e.checkEncodedSlashes()
 	}
-	c.Request.Salvage(&c.head)
+	e.Request.Salvage(&e.head)
 	return err
 }
 
 // addressee returns the API that the request is for, or nil, without changing the request.
-func (c *exchange) addressee() *liveAPI {
-	r := &c.Request
+func (e *exchange) addressee() *liveAPI {
+	r := &e.Request
 	if len(r.Path) == 0 {
 		return nil
 	}
-	if found, ok, _ := c.proxy.table.Load().mounts.Find(r.Host, r.Path, r.Route); ok {
+	if found, ok, _ := e.proxy.table.Load().mounts.Find(r.Host, r.Path, r.Route); ok {
 		return found.API
 	}
 	return nil
@@ -187,147 +199,162 @@ func (c *exchange) addressee() *liveAPI {
 
 // checkExtension validates a request with a method such as PROPFIND. Unless the request is for an API that has
 // an endpoint for any method, the unknown method takes precedence over everything else that is wrong with it.
-func (c *exchange) checkExtension() error {
-	r := &c.Request
-	err := r.CheckExtension(&c.head, c.proxy.cfg.MaxHeaderFields)
+func (e *exchange) checkExtension() error {
+	r := &e.Request
+	err := r.CheckExtension(&e.head, e.proxy.cfg.MaxHeaderFields)
 	if err != nil {
-		err = c.salvage(err)
+		err = e.salvage(err)
 	}
-	if d := c.addressee(); d != nil && d.routes.TakesAnyMethod() {
+	if api := e.addressee(); api != nil && api.routes.TakesAnyMethod() {
 		return err
 	}
+
 	if err == nil {
-		r.Salvage(&c.head)
+		r.Salvage(&e.head)
 	}
 	return apierror.UnknownMethod
 }
 
 // version returns the client's HTTP version.
-func (c *exchange) version() upstream.Version {
+func (e *exchange) version() upstream.Version {
 	switch {
-	case c.downstream.Peer().HTTP2:
+	case e.downstream.Peer().HTTP2:
 		return upstream.Version20
-	case c.downstream.Old():
+	case e.downstream.Old():
 		return upstream.Version10
 	}
 	return upstream.Version11
 }
 
 // admit runs every check that doesn't need the request body.
-func (c *exchange) admit() error {
-	err := c.locate()
+func (e *exchange) admit() error {
+	err := e.locate()
 	switch {
-	case !c.proxy.serves():
+	case !e.proxy.serves():
 		return apierror.NotReady
-	case c.counted.InFlight() > int64(c.proxy.cfg.MaxCallsPerClient) && c.Client.IsValid():
+	case e.counted.InFlight() > int64(e.proxy.cfg.MaxCallsPerClient) && e.Client.IsValid():
 		return apierror.TooManyCalls
 	case err != nil:
 		return err
-	case c.circles():
+	case e.circles():
 		return apierror.Loop
-	case c.Request.Asterisk:
-		c.options()
+	case e.Request.Asterisk:
+		e.options()
 		return nil
-	case c.api.secure && c.Upstream.Forwarded.Scheme != "https":
+	case e.api.secure && e.Upstream.Forwarded.Scheme != "https":
 		return apierror.HTTPSRequired
-	case c.isForMetadata():
-		c.responded, err = c.api.metadata.Admit(&c.Exchange)
+	case e.isForMetadata():
+		e.responded, err = e.api.metadata.Admit(&e.Exchange)
 		return err
 	}
-	if c.responded, err = c.api.plugins.Admit(&c.Exchange); c.responded || err != nil {
+
+	e.responded, err = e.api.plugins.Admit(&e.Exchange)
+	if e.responded || err != nil {
 		return err
 	}
-	if err := c.route(); err != nil {
+	if err := e.route(); err != nil {
 		return err
 	}
-	c.prepare()
-	c.prepareGRPC()
-	c.Upstream.Interim, c.Upstream.Client = c.downstream, c.downstream
-	c.Upstream.Version, c.Upstream.Announced = c.version(), c.Request.Announced
-	c.Bodies, c.TooLarge = c, c.Request.Length > c.maxBody
-	c.downstream.LimitBody(c.maxBody)
-	c.responded, err = c.chain.Admit(&c.Exchange)
-	if c.MCP != nil {
-		c.responded, err = c.admitMCP(err)
+
+	e.prepare()
+	e.prepareGRPC()
+	e.Upstream.Interim = e.downstream
+	e.Upstream.Client = e.downstream
+	e.Upstream.Version = e.version()
+	e.Upstream.Announced = e.Request.Announced
+	e.Bodies = e
+	e.TooLarge = e.Request.Length > e.maxBody
+	e.downstream.LimitBody(e.maxBody)
+
+	e.responded, err = e.chain.Admit(&e.Exchange)
+	if e.MCP != nil {
+		e.responded, err = e.admitMCP(err)
 	}
-	if c.LLM != nil && err == nil {
-		c.chain = c.LLM.Next
-		c.responded, err = c.chain.Admit(&c.Exchange)
+	if e.LLM != nil && err == nil {
+		e.chain = e.LLM.Next
+		e.responded, err = e.chain.Admit(&e.Exchange)
 	}
-	if err == nil && !c.responded && c.Request.Method == "OPTIONS" {
-		c.countForward()
+
+	if err == nil && !e.responded && e.Request.Method == "OPTIONS" {
+		e.countForward()
 	}
-	return c.unlessLeft(err)
+	return e.unlessLeft(err)
 }
 
 // isForMetadata reports whether the request is for the API's resource metadata, which lies outside its routes.
-func (c *exchange) isForMetadata() bool {
-	return c.api.metadata != nil && c.publicURL == c.api.metadataURL
+func (e *exchange) isForMetadata() bool {
+	return e.api.metadata != nil && e.publicURL == e.api.metadataURL
 }
 
 // route finds the endpoint.
-func (c *exchange) route() error {
-	if c.api.lacksSecret {
+func (e *exchange) route() error {
+	if e.api.lacksSecret {
 		return apierror.SecretUnavailable
 	}
+
 	// The table does not retain the path, so this conversion is safe.
-	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route))
-	i, ok := c.api.routes.Find(c.Request.Method, path)
+	path := unsafe.String(unsafe.SliceData(e.Request.Route), len(e.Request.Route))
+	i, ok := e.api.routes.Find(e.Request.Method, path)
 	switch {
 	case !ok:
 		return apierror.NoEndpoint
-	case c.api.routes.Ambiguous(c.Request.Method, path, i):
+	case e.api.routes.Ambiguous(e.Request.Method, path, i):
 		return ambiguousRoute
-	case c.Request.Unescaped != nil && !c.decodesToEndpoint(i):
+	case e.Request.Unescaped != nil && !e.decodesToEndpoint(i):
 		return slashChangesRoute
 	}
-	c.chain, c.endpoint, c.series = c.api.chains[i], c.api.ids[i], c.api.series[i]
-	if c.chain == nil {
+
+	e.chain = e.api.chains[i]
+	e.endpoint = e.api.ids[i]
+	e.series = e.api.series[i]
+	if e.chain == nil {
 		return apierror.NoEndpoint
 	}
-	c.maxBody, c.WholeBody = c.api.bodyLimits[i].max, c.api.bodyLimits[i].whole
-	c.matched.endpoint = i
-	c.Route = c
-	c.keepBase(i)
+	e.maxBody = e.api.bodyLimits[i].max
+	e.WholeBody = e.api.bodyLimits[i].whole
+	e.matched.endpoint = i
+	e.Route = e
+	e.keepBase(i)
 	return nil
 }
 
-var ambiguousRoute = apierror.Malformed("the path would match another route if letter case, ; parameters and repeated slashes were ignored")
+var ambiguousRoute = apierror.Malformed(
+	"the path would match another route if letter case, ; parameters and repeated slashes were ignored")
 
 // prepare initializes the backend request.
-func (c *exchange) prepare() {
-	c.Prepare()
-	if c.Request.Bare && c.api.verbatim {
-		c.Upstream.Path = nil
+func (e *exchange) prepare() {
+	e.Prepare()
+	if e.Request.Bare && e.api.verbatim {
+		e.Upstream.Path = nil
 	}
 }
 
 // leave runs the API-level response plugins, which see every response, including errors.
-func (c *exchange) leave() error {
-	if c.api != nil && !c.isForMetadata() {
-		c.api.plugins.Return(&c.Exchange)
+func (e *exchange) leave() error {
+	if e.api != nil && !e.isForMetadata() {
+		e.api.plugins.Return(&e.Exchange)
 	}
 	return nil
 }
 
 // sender returns the request's consumer and that consumer's product, if any, for logging.
-func (c *exchange) sender() (who *catalog.Consumer, product string) {
-	if c.api == nil {
+func (e *exchange) sender() (consumer *catalog.Consumer, product string) {
+	if e.api == nil {
 		return nil, ""
 	}
-	who = c.api.plugins.Sender(&c.Exchange)
-	if who != nil && who.Owner != c.api.key {
-		product = who.Owner
+	consumer = e.api.plugins.Sender(&e.Exchange)
+	if consumer != nil && consumer.Owner != e.api.key {
+		product = consumer.Owner
 	}
-	return who, product
+	return consumer, product
 }
 
 // key returns the API name for logging, or "" if it is not known yet.
-func (c *exchange) key() string {
-	if c.api == nil {
+func (e *exchange) key() string {
+	if e.api == nil {
 		return ""
 	}
-	return c.api.key
+	return e.api.key
 }
 
 // Header names and values for responses that the gateway generates.
@@ -342,9 +369,9 @@ var maxForwards = []byte("Max-Forwards")
 
 // countForward decrements the Max-Forwards header of an OPTIONS request (RFC 9110 7.6.2). If it is already
 // zero, the gateway responds itself with the methods that the path allows.
-func (c *exchange) countForward() {
-	for i := range c.Upstream.Fields {
-		f := &c.Upstream.Fields[i]
+func (e *exchange) countForward() {
+	for i := range e.Upstream.Fields {
+		f := &e.Upstream.Fields[i]
 		if !bytes.EqualFold(f.Name, maxForwards) {
 			continue
 		}
@@ -356,18 +383,19 @@ func (c *exchange) countForward() {
 			f.Value = strconv.AppendUint(nil, left-1, 10)
 			continue
 		}
-		c.Response.Make(fasthttp.StatusOK, nil)
-		c.Response.Add(allow, c.methods())
-		c.responded = true
+
+		e.Response.Make(fasthttp.StatusOK, nil)
+		e.Response.Add(allow, e.methods())
+		e.responded = true
 		return
 	}
 }
 
 // methods lists the methods of the endpoints that match the request path.
-func (c *exchange) methods() (list []byte) {
-	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route)) // see route
+func (e *exchange) methods() (list []byte) {
+	path := unsafe.String(unsafe.SliceData(e.Request.Route), len(e.Request.Route)) // see route
 	for _, method := range bytes.Split(allMethods, []byte(", ")) {
-		if c.api.hasEndpoint(string(method), path) {
+		if e.api.hasEndpoint(string(method), path) {
 			list = append(append(list, ", "...), method...)
 		}
 	}
@@ -375,10 +403,10 @@ func (c *exchange) methods() (list []byte) {
 }
 
 // options responds to OPTIONS *, which asks about the gateway as a whole.
-func (c *exchange) options() {
-	c.Response.Make(fasthttp.StatusOK, nil)
-	c.Response.Add(allow, allMethods)
-	c.responded = true
+func (e *exchange) options() {
+	e.Response.Make(fasthttp.StatusOK, nil)
+	e.Response.Add(allow, allMethods)
+	e.responded = true
 }
 
 // maxPasses limits how often a request may pass through this cluster. Without it, an API whose backend is the
@@ -392,19 +420,19 @@ func viaOf(cluster string) []byte {
 }
 
 // name sets the exchange's Via entry.
-func (c *exchange) name() {
-	if via := c.proxy.via.Load(); via != nil {
-		c.Via = *via
+func (e *exchange) name() {
+	if via := e.proxy.via.Load(); via != nil {
+		e.Via = *via
 	}
 }
 
 // circles reports whether the request is in a forwarding loop.
-func (c *exchange) circles() bool {
+func (e *exchange) circles() bool {
 	passes := 0
-	name := c.Via[min(len("1.1"), len(c.Via)):] // ignore the HTTP version
-	for i := range c.Request.Fields {
-		f := &c.Request.Fields[i]
-		if f.Traits&header.Via == 0 || len(c.Via) == 0 {
+	name := e.Via[min(len("1.1"), len(e.Via)):] // ignore the HTTP version
+	for i := range e.Request.Fields {
+		f := &e.Request.Fields[i]
+		if f.Traits&header.Via == 0 || len(e.Via) == 0 {
 			continue
 		}
 		entry, rest, done := header.NextToken(f.Value)

@@ -102,81 +102,92 @@ type ExplainedRequest struct {
 // Explain describes how this node would handle a request, assuming that it is accepting requests. It reads
 // r.Counters, but contacts no backend and has no side effects.
 func (p *Proxy) Explain(r ExplainRequest) Explanation {
-	c := &exchange{progress: progress{proxy: p}}
-	c.name()
+	e := &exchange{progress: progress{proxy: p}}
+	e.name()
 	var owners []string
-	c.RecordOwners(&owners)
-	e := c.explained(p.explain(c, r))
-	e.Owners = owners
-	if masked := c.keyParameters().Mask([]byte(r.URL)); masked != r.URL {
-		e.MaskedURL = masked
+	e.RecordOwners(&owners)
+
+	result := e.explained(p.explain(e, r))
+	result.Owners = owners
+	if masked := e.keyParameters().Mask([]byte(r.URL)); masked != r.URL {
+		result.MaskedURL = masked
 	}
-	return e
+	return result
 }
 
-func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {
-	e := Explanation{Plugins: []plugin.Finding{}}
-	if err := c.pretend(r); err != nil {
-		c.api, _ = c.mount()
-		return e.rejectedWith(err)
+func (p *Proxy) explain(e *exchange, r ExplainRequest) Explanation {
+	result := Explanation{Plugins: []plugin.Finding{}}
+	if err := e.pretend(r); err != nil {
+		e.api, _ = e.mount()
+		return result.rejectedWith(err)
 	}
-	if c.Request.Asterisk {
-		e.Response = &plugin.Response{Status: http.StatusOK}
-		return e
+	if e.Request.Asterisk {
+		result.Response = &plugin.Response{Status: http.StatusOK}
+		return result
 	}
-	d, err := c.mount()
+
+	api, err := e.mount()
 	switch {
 	case err != nil:
-		c.api = d
-		return e.rejectedWith(err)
-	case d == nil:
-		return e.rejectedWith(apierror.UnknownAPI)
+		e.api = api
+		return result.rejectedWith(err)
+	case api == nil:
+		return result.rejectedWith(apierror.UnknownAPI)
 	}
-	c.api, c.Counters, c.InFlight = d, r.Counters, r.InFlight
-	if c.circles() {
-		return e.rejectedWith(apierror.Loop)
+
+	e.api = api
+	e.Counters = r.Counters
+	e.InFlight = r.InFlight
+	if e.circles() {
+		return result.rejectedWith(apierror.Loop)
 	}
 	if r.FindConsumer != nil {
-		c.Assume(r.FindConsumer(d.key))
+		e.Assume(r.FindConsumer(api.key))
 	}
-	c.NativeTerms = r.Native != nil && r.Native(d.key)
-	c.CostUnit = config.DollarsIf(d.from.Plugins.LLM != nil)
-	e.API = &ExplainedAPI{d.key, d.from.Name, c.publicURL, c.NativeTerms}
-	if d.secure && c.Upstream.Forwarded.Scheme == "http" {
-		return e.rejectedWith(apierror.HTTPSRequired)
+	e.NativeTerms = r.Native != nil && r.Native(api.key)
+	e.CostUnit = config.DollarsIf(api.from.Plugins.LLM != nil)
+	result.API = &ExplainedAPI{Key: api.key, Name: api.from.Name, PublicURL: e.publicURL, Native: e.NativeTerms}
+
+	if api.secure && e.Upstream.Forwarded.Scheme == "http" {
+		return result.rejectedWith(apierror.HTTPSRequired)
 	}
-	if c.isForMetadata() {
-		e.add(d.metadata.Explain(&c.Exchange))
-		return e
+	if e.isForMetadata() {
+		result.add(api.metadata.Explain(&e.Exchange))
+		return result
 	}
-	e.add(d.plugins.Explain(&c.Exchange))
-	if e.Response != nil {
-		return e
+	result.add(api.plugins.Explain(&e.Exchange))
+	if result.Response != nil {
+		return result
 	}
-	err = c.route()
-	if c.endpoint != "" { // even if it is closed
-		e.Endpoint = c.explainEndpoint()
+
+	err = e.route()
+	if e.endpoint != "" { // even if it is closed
+		result.Endpoint = e.explainEndpoint()
 	}
 	if err != nil {
-		return e.rejectedWith(err)
+		return result.rejectedWith(err)
 	}
-	c.prepare()
-	e.add(c.ExplainLLM(c.ExplainMCP(c.chain.Explain(&c.Exchange))))
-	if e.Response == nil {
-		e.Request = c.explainUpstream()
+
+	e.prepare()
+	findings := e.chain.Explain(&e.Exchange)
+	findings = e.ExplainMCP(findings)
+	result.add(e.ExplainLLM(findings))
+	if result.Response == nil {
+		result.Request = e.explainUpstream()
 	}
-	return e
+	return result
 }
 
 // pretend fills in the exchange from a hypothetical request, using the same parser and validation as for a real
 // one.
-func (c *exchange) pretend(r ExplainRequest) error {
+func (e *exchange) pretend(r ExplainRequest) error {
 	var block []byte
 	protocol := "HTTP/1.0" // does not require Host
 	host := wholeURL.FindStringSubmatch(r.URL)
 	for name, value := range r.Headers {
 		if strings.EqualFold(name, "Host") {
-			protocol, host = "HTTP/1.1", nil
+			protocol = "HTTP/1.1"
+			host = nil
 		}
 		if strings.ContainsAny(name+value, "\r\n") { // would inject another line
 			return malformedField
@@ -184,21 +195,24 @@ func (c *exchange) pretend(r ExplainRequest) error {
 		block = header.AppendLine(block, []byte(name), []byte(value))
 	}
 	if host != nil { // clients send the URL's host in the Host header
-		protocol, block = "HTTP/1.1", header.AppendLine(block, []byte("Host"), []byte(host[1]))
+		protocol = "HTTP/1.1"
+		block = header.AppendLine(block, []byte("Host"), []byte(host[1]))
 	}
-	const line = len(" HTTP/1.1\r\n")
-	if len(r.Method)+1+len(r.URL)+line+len(block)+2 > c.proxy.cfg.MaxHeader {
+
+	requestLine := len(r.Method) + len(" ") + len(r.URL) + len(" HTTP/1.1\r\n")
+	if requestLine+len(block)+len("\r\n") > e.proxy.cfg.MaxHeader {
 		return apierror.HeaderTooLarge
 	}
 	text := fmt.Appendf(nil, "%s %s %s\r\n%s\r\n", r.Method, r.URL, protocol, block)
-	if err := c.check(http1.ReadHead(text, &c.head, c.proxy.cfg.MaxHeaderFields)); err != nil {
+	if err := e.check(http1.ReadHead(text, &e.head, e.proxy.cfg.MaxHeaderFields)); err != nil {
 		return err
 	}
-	c.ID = givenID(c.Request.Fields)
-	if c.ID == nil {
-		c.ID = anyID
+
+	e.ID = givenID(e.Request.Fields)
+	if e.ID == nil {
+		e.ID = anyID
 	}
-	c.pretendFrom(subnet.Plain(r.ClientIP))
+	e.pretendFrom(subnet.Plain(r.ClientIP))
 	return nil
 }
 
@@ -207,20 +221,23 @@ var wholeURL = regexp.MustCompile(`^(?i:https?)://([^/?#@\s]+)`)
 
 // pretendFrom is the equivalent of identify for a hypothetical request. It uses the listener's scheme, but
 // leaves the scheme unknown if a trusted proxy might have overridden it.
-func (c *exchange) pretendFrom(peer netip.Addr) {
-	f := &c.Upstream.Forwarded
-	f.Scheme, f.Host = "http", c.Request.Host
-	if c.proxy.cfg.ClientTLS != nil {
+func (e *exchange) pretendFrom(peer netip.Addr) {
+	f := &e.Upstream.Forwarded
+	f.Scheme = "http"
+	f.Host = e.Request.Host
+	if e.proxy.cfg.ClientTLS != nil {
 		f.Scheme = "https"
 	}
 	switch {
 	case peer.IsValid():
 		text := []byte(peer.String())
-		c.Client, f.Client, f.Peer = peer, text, text
-		if c.proxy.trusted.Contains(peer) {
-			c.believe(f)
+		e.Client = peer
+		f.Client = text
+		f.Peer = text
+		if e.proxy.trusted.Contains(peer) {
+			e.believe(f)
 		}
-	case len(c.proxy.trusted) > 0 && schemeOf(c.Request.Fields) != "":
+	case len(e.proxy.trusted) > 0 && schemeOf(e.Request.Fields) != "":
 		f.Scheme = ""
 	}
 }
@@ -250,43 +267,46 @@ func (e Explanation) rejectedWith(err error) Explanation {
 	return e
 }
 
-func (c *exchange) explainEndpoint() *ExplainedEndpoint {
-	method, pattern := config.SplitEndpointID(c.endpoint)
-	e := &ExplainedEndpoint{Method: method, Pattern: pattern, Variables: map[string]string{}}
-	i := slices.Index(c.api.ids, c.endpoint)
-	from := &c.api.from.Endpoints[i]
-	e.Closed = from.Closed
-	if from.Route != c.endpoint {
-		e.Route = from.Route
+func (e *exchange) explainEndpoint() *ExplainedEndpoint {
+	method, pattern := config.SplitEndpointID(e.endpoint)
+	endpoint := &ExplainedEndpoint{Method: method, Pattern: pattern, Variables: map[string]string{}}
+	i := slices.Index(e.api.ids, e.endpoint)
+	from := &e.api.from.Endpoints[i]
+	endpoint.Closed = from.Closed
+	if from.Route != e.endpoint {
+		endpoint.Route = from.Route
 	}
-	if p := c.api.routes.Pattern(i); p != nil {
-		path := string(c.Request.Route)
-		for _, path := range []string{path, strings.TrimRight(path, "/"), path + "/"} { // see config.Domain.GuardRoutes
+
+	if p := e.api.routes.Pattern(i); p != nil {
+		path := string(e.Request.Route)
+		for _, path := range []string{path, strings.TrimRight(path, "/"), path + "/"} { // see config.API.GuardRoutes
 			if variables, ok := p.Variables(path); ok {
-				e.Variables = variables
+				endpoint.Variables = variables
 				break
 			}
 		}
 	}
-	return e
+	return endpoint
 }
 
 // explainUpstream describes the request as the plugins have left it.
-func (c *exchange) explainUpstream() *ExplainedRequest {
-	u := &c.Upstream
+func (e *exchange) explainUpstream() *ExplainedRequest {
+	u := &e.Upstream
 	request := &ExplainedRequest{
-		Method: u.Method, URL: c.Plan[0].URL,
-		SetHeaders:     map[string]string{"Host": c.Plan[0].Host},
+		Method:         u.Method,
+		URL:            e.Plan[0].URL,
+		SetHeaders:     map[string]string{"Host": e.Plan[0].Host},
 		DroppedHeaders: []string{},
 	}
 	if len(u.HostHeader) > 0 {
 		request.SetHeaders["Host"] = string(u.HostHeader)
 	}
-	if len(c.Plan) > 1 {
-		for _, t := range c.Plan {
+	if len(e.Plan) > 1 {
+		for _, t := range e.Plan {
 			request.Targets = append(request.Targets, t.URL)
 		}
 	}
+
 	for line := range strings.Lines(string(u.AppendForwarded(nil))) {
 		name, value, _ := strings.Cut(line, ": ")
 		request.SetHeaders[name] = strings.TrimSuffix(value, "\r\n")
@@ -294,7 +314,8 @@ func (c *exchange) explainUpstream() *ExplainedRequest {
 	if u.Without&header.RequestID == 0 {
 		request.SetHeaders["X-Request-Id"] = string(u.ID)
 	}
-	configured := c.api.from.Endpoints[slices.Index(c.api.ids, c.endpoint)].Plugins.Header
+
+	configured := e.api.from.Endpoints[slices.Index(e.api.ids, e.endpoint)].Plugins.Header
 	for line := range strings.Lines(string(u.Set) + string(u.Consumer) + string(u.Claims)) {
 		name, value, _ := strings.Cut(line, ": ")
 		if configured.HasSecret(name) {
@@ -302,6 +323,7 @@ func (c *exchange) explainUpstream() *ExplainedRequest {
 		}
 		request.SetHeaders[name] = plugin.Shown(name, strings.TrimSuffix(value, "\r\n"))
 	}
+
 	for _, f := range u.Fields {
 		if u.Forwarded.Chain && f.Traits&header.Provenance&^header.Forwarded != 0 {
 			continue // forwarded, because the peer is trusted
@@ -311,6 +333,7 @@ func (c *exchange) explainUpstream() *ExplainedRequest {
 			request.DroppedHeaders = append(request.DroppedHeaders, string(f.Name))
 		}
 	}
+
 	if len(u.Via) > 0 {
 		request.SetHeaders["Via"] = u.ViaValue()
 	}

@@ -31,6 +31,7 @@ func (p *Proxy) Withdraw(keys []string) (release func()) {
 	for _, key := range keys {
 		w.keys[key] = true
 	}
+
 	p.changeHandover(func(h handover) handover { return append(h, w) })
 	return func() {
 		p.changeHandover(func(h handover) handover {
@@ -44,9 +45,10 @@ func (p *Proxy) Withdraw(keys []string) (release func()) {
 func (p *Proxy) changeHandover(change func(handover) handover) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	var next handover
-	if had := p.handover.Load(); had != nil {
-		next = slices.Clone(*had)
+	if current := p.handover.Load(); current != nil {
+		next = slices.Clone(*current)
 	}
 	next = change(next)
 	if len(next) == 0 {
@@ -57,13 +59,14 @@ func (p *Proxy) changeHandover(change func(handover) handover) {
 }
 
 // awaitHandover blocks while the request's URL leads to an API that has been withdrawn.
-func (c *exchange) awaitHandover(h handover) {
-	r := &c.Request
+func (e *exchange) awaitHandover(h handover) {
+	r := &e.Request
 	for _, w := range h {
-		found, ok, _ := c.proxy.table.Load().mounts.Find(r.Host, r.Path, r.Route)
+		found, ok, _ := e.proxy.table.Load().mounts.Find(r.Host, r.Path, r.Route)
 		if !ok || !w.affects(found.API) {
 			continue
 		}
+
 		timer := time.NewTimer(time.Until(w.until))
 		select {
 		case <-w.done:
@@ -73,6 +76,6 @@ func (c *exchange) awaitHandover(h handover) {
 	}
 }
 
-func (w *withdrawal) affects(d *liveAPI) bool {
-	return w.keys[d.key] || slices.ContainsFunc(d.products, func(p plugin.Product) bool { return w.keys[p.Key] })
+func (w *withdrawal) affects(api *liveAPI) bool {
+	return w.keys[api.key] || slices.ContainsFunc(api.products, func(p plugin.Product) bool { return w.keys[p.Key] })
 }

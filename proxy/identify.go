@@ -2,9 +2,11 @@ package proxy
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/hex"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"unsafe"
 
 	"github.com/tollgate/tollgate/proxy/header"
@@ -15,36 +17,41 @@ import (
 
 // identify determines the client and counts the request against its limit. The client is the connection's peer,
 // unless that is a trusted proxy that reports another address.
-func (c *exchange) identify(readable bool) {
-	peer, f := c.downstream.Peer(), &c.Upstream.Forwarded
-	c.Client = peer.Address
-	f.Client, f.Peer, f.Scheme = peer.Text, peer.Text, peer.Scheme
-	f.Host = c.Request.Host
+func (e *exchange) identify(readable bool) {
+	peer := e.downstream.Peer()
+	f := &e.Upstream.Forwarded
+	e.Client = peer.Address
+	f.Client = peer.Text
+	f.Peer = peer.Text
+	f.Scheme = peer.Scheme
+	f.Host = e.Request.Host
+
 	if !peer.Trusted || !readable {
-		c.counted = peer.Client.Begin()
+		e.counted = peer.Client.Begin()
 	} else {
-		c.believe(f)
-		c.counted = c.proxy.clients.Begin(c.Client)
+		e.believe(f)
+		e.counted = e.proxy.clients.Begin(e.Client)
 	}
 }
 
 // believe applies the X-Forwarded-* headers from a trusted proxy.
-func (c *exchange) believe(f *upstream.Forwarded) {
-	fields := c.Request.Fields
+func (e *exchange) believe(f *upstream.Forwarded) {
+	fields := e.Request.Fields
 	f.Chain = true
-	if client := clientOf(fields, c.Client, c.proxy.trusted); client != c.Client {
-		c.Client = client
-		c.address = client.AppendTo(c.address[:0])
-		f.Client = c.address
+	if client := clientOf(fields, e.Client, e.proxy.trusted); client != e.Client {
+		e.Client = client
+		e.address = client.AppendTo(e.address[:0])
+		f.Client = e.address
 	}
+
 	if scheme := schemeOf(fields); scheme != "" {
 		f.Scheme = scheme
 	}
 	if host := lastElement(fields, header.ForwardedHost); httpreq.IsHost(host) {
 		f.Host = host
 	}
-	c.prefix = appendPrefix(c.prefix[:0], fields)
-	f.Prefix = c.prefix
+	e.prefix = appendPrefix(e.prefix[:0], fields)
+	f.Prefix = e.prefix
 }
 
 // clientOf walks X-Forwarded-For backwards from peer and returns the first untrusted address. An empty or
@@ -83,20 +90,25 @@ func cutLast(value []byte) (rest, element []byte, more bool) {
 // parseEntry parses an X-Forwarded-For address, which may have brackets, a port or a zone.
 func parseEntry(entry []byte) (netip.Addr, bool) {
 	host, ok := entry, true
-	switch first, colon := bytes.IndexByte(entry, ':'), bytes.LastIndexByte(entry, ':'); {
+	first, colon := bytes.IndexByte(entry, ':'), bytes.LastIndexByte(entry, ':')
+	switch {
 	case len(entry) > 0 && entry[0] == '[':
 		end := bytes.IndexByte(entry, ']')
 		if end < 0 {
 			return netip.Addr{}, false
 		}
-		host, ok = entry[1:end], isPort(entry[end+1:]) && first > 0 && first < end
+		host = entry[1:end]
+		ok = isPort(entry[end+1:]) && first > 0 && first < end
 	case colon >= 0 && first == colon: // an IPv4 address and a port
-		host, ok = entry[:colon], isPort(entry[colon:]) && bytes.IndexByte(entry[:colon], '%') < 0
+		host = entry[:colon]
+		ok = isPort(entry[colon:]) && bytes.IndexByte(entry[:colon], '%') < 0
 	}
+
 	if zone := bytes.IndexByte(host, '%'); zone >= 0 {
 		ok = ok && zone+1 < len(host) && bytes.IndexByte(host[:zone], ':') >= 0
 		host = host[:zone]
 	}
+
 	// Without a zone, the parsed address does not retain the string.
 	addr, err := netip.ParseAddr(unsafe.String(unsafe.SliceData(host), len(host)))
 	if !ok || err != nil {
@@ -125,9 +137,9 @@ func isPort(b []byte) bool {
 
 // lastElement returns the last element of a comma-separated header. This is the element that the nearest proxy
 // added or passed through.
-func lastElement(fields header.List, rule header.Traits) []byte {
+func lastElement(fields header.List, traits header.Traits) []byte {
 	for i := len(fields) - 1; i >= 0; i-- {
-		if fields[i].Traits&rule != 0 {
+		if fields[i].Traits&traits != 0 {
 			_, element, _ := cutLast(fields[i].Value)
 			return element
 		}
@@ -135,11 +147,19 @@ func lastElement(fields header.List, rule header.Traits) []byte {
 	return nil
 }
 
+// forwardedSchemes maps the values of X-Forwarded-Proto to schemes.
+var forwardedSchemes = [...]struct{ name, scheme string }{
+	{"https", "https"},
+	{"http", "http"},
+	{"wss", "https"},
+	{"ws", "http"},
+}
+
 // schemeOf returns "http" or "https" according to X-Forwarded-Proto, or "" for anything else. Some proxies send
 // ws or wss for WebSockets.
 func schemeOf(fields header.List) string {
 	scheme := lastElement(fields, header.ForwardedProto)
-	for _, known := range [...]struct{ name, scheme string }{{"https", "https"}, {"http", "http"}, {"wss", "https"}, {"ws", "http"}} {
+	for _, known := range &forwardedSchemes {
 		if len(scheme) == len(known.name) && bytes.EqualFold(scheme, []byte(known.name)) {
 			return known.scheme
 		}
@@ -173,10 +193,10 @@ const maxRequestID = 128
 var requestIDName = []byte("X-Request-Id")
 
 // settleID uses the client's request ID if it sent exactly one valid ID, and generates one otherwise.
-func (c *exchange) settleID() {
-	c.ID = givenID(c.Request.Fields)
-	if c.ID == nil {
-		c.ID = newID(&c.freshID)
+func (e *exchange) settleID() {
+	e.ID = givenID(e.Request.Fields)
+	if e.ID == nil {
+		e.ID = newID(&e.freshID)
 	}
 }
 
@@ -209,32 +229,30 @@ func isRequestID(b []byte) bool {
 // calls after startup.
 func newID(buf *[2 * 16]byte) []byte {
 	var b [16]byte
-	for i := range 2 {
-		for n, j := rand.Uint64(), 8*i; j < 8*i+8; n, j = n>>8, j+1 {
-			b[j] = byte(n)
-		}
-	}
+	binary.LittleEndian.PutUint64(b[:8], rand.Uint64())
+	binary.LittleEndian.PutUint64(b[8:], rand.Uint64())
 	hex.Encode(buf[:], b[:])
 	return buf[:]
 }
 
 // tellID adds the request ID to the response, unless a plugin has already set one.
-func (c *exchange) tellID() {
-	if _, ok := c.Response.Fields.First(header.RequestID); !ok {
-		c.Response.Fields = append(c.Response.Fields, header.Field{Name: requestIDName, Value: c.ID, Traits: header.RequestID})
+func (e *exchange) tellID() {
+	if _, ok := e.Response.Fields.First(header.RequestID); !ok {
+		e.Response.Fields = append(e.Response.Fields, header.Field{Name: requestIDName, Value: e.ID, Traits: header.RequestID})
 	}
 }
 
 // beginTrace starts the request's span if tracing is enabled.
-func (c *exchange) beginTrace() {
-	tracer := c.proxy.cfg.Tracer
+func (e *exchange) beginTrace() {
+	tracer := e.proxy.cfg.Tracer
 	if tracer == nil {
 		return
 	}
+
 	var parent, state []byte
-	if traceID(c.Request.Fields) != nil {
-		for i := range c.Request.Fields {
-			f := &c.Request.Fields[i]
+	if traceID(e.Request.Fields) != nil {
+		for i := range e.Request.Fields {
+			f := &e.Request.Fields[i]
 			switch {
 			case !isEndToEnd(f):
 			case isParent(f):
@@ -242,12 +260,14 @@ func (c *exchange) beginTrace() {
 			case state == nil:
 				state = f.Value
 			default: // W3C Trace Context 3.3: repeated headers form one list
-				state = append(append(state[:len(state):len(state)], ','), f.Value...)
+				state = append(slices.Clip(state), ',')
+				state = append(state, f.Value...)
 			}
 		}
 	}
-	c.trace = tracer.Begin(c.downstream.Began(), parent, state)
-	c.Trace = c.trace
+
+	e.trace = tracer.Begin(e.downstream.Began(), parent, state)
+	e.Trace = e.trace
 }
 
 // isEndToEnd reports whether f is a trace header that is not hop-by-hop.
@@ -272,6 +292,7 @@ func traceID(fields header.List) []byte {
 		}
 		parent = f.Value
 	}
+
 	// version "-" trace-id "-" parent-id "-" trace-flags
 	const length = 2 + 1 + 32 + 1 + 16 + 1 + 2
 	switch {
@@ -282,8 +303,10 @@ func traceID(fields header.List) []byte {
 		!isHex(parent[:2]), !isHex(parent[53:length]):
 		return nil
 	}
-	id, from := parent[3:35], parent[36:52]
-	if !isHex(id) || !isHex(from) || len(bytes.Trim(id, "0")) == 0 || len(bytes.Trim(from, "0")) == 0 {
+
+	id := parent[3:35]
+	spanID := parent[36:52]
+	if !isHex(id) || !isHex(spanID) || len(bytes.Trim(id, "0")) == 0 || len(bytes.Trim(spanID, "0")) == 0 {
 		return nil
 	}
 	return id

@@ -56,58 +56,125 @@ type metrics struct {
 }
 
 func counter(name, help string, labels ...string) *prometheus.CounterVec {
-	return prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: "tollgate", Subsystem: "proxy", Name: name, Help: help}, labels)
+	return prometheus.NewCounterVec(prometheus.CounterOpts{
+		Namespace: "tollgate",
+		Subsystem: "proxy",
+		Name:      name,
+		Help:      help,
+	}, labels)
 }
 
 func histogram(name, help string, labels ...string) *prometheus.HistogramVec {
-	return prometheus.NewHistogramVec(prometheus.HistogramOpts{Namespace: "tollgate", Subsystem: "proxy", Name: name, Help: help, Buckets: telemetry.Buckets}, labels)
+	return prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Namespace: "tollgate",
+		Subsystem: "proxy",
+		Name:      name,
+		Help:      help,
+		Buckets:   telemetry.Buckets,
+	}, labels)
 }
 
 // newMetrics creates and registers the metrics. The endpoints argument limits how many endpoints get separate
 // labels, and the bodies and responses functions report memory use. If stats is not nil, requests are also
 // recorded there.
-func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Recorder, bodies, responses func() int64) (*metrics, error) {
+func newMetrics(
+	reg prometheus.Registerer, endpoints int, stats *reqstats.Recorder, bodies, responses func() int64,
+) (*metrics, error) {
 	m := &metrics{
-		requests:    telemetry.NewMetrics(endpoints, stats),
-		seconds:     histogram("upstream_seconds", "Time to receive a backend's response, excluding any part that is streamed.", labelDomain),
-		failures:    counter("upstream_failures_total", "Backend requests that got no usable response, by reason.", labelDomain, labelReason),
-		retries:     counter("upstream_retries_total", "Requests that the node retried, either because of the retries setting or because a reused connection was closed.", labelDomain),
-		notRetried:  counter("upstream_retries_refused_total", "Retries that were skipped because a fifth of the API's in-flight requests were already retries.", labelDomain),
-		preSeconds:  histogram("pre_api_seconds", "Time to receive the complete response from a pre-check or forward auth service.", labelDomain),
-		preFailures: counter("pre_api_failures_total", "Pre-check and forward auth requests that got no response, by reason.", labelDomain, labelReason),
-		preEnded:    counter("pre_api_answers_total", "Requests that a pre-check or forward auth service rejected with its own response.", labelDomain),
-		admitted:    counter("quota_unavailable_admitted_total", "Requests admitted without a quota decision because the limit fails open.", labelDomain),
-		shadowed:    counter("quota_shadow_refused_total", "Requests that a shadow limit would have rejected.", labelDomain),
-		overQuota:   newSparseCounters("quota_refused_total", "Requests rejected by a quota, by the quota's level (product, domain or endpoint) and the consumer's product.", labelLevel, labelProduct),
-		unsettled:   counter("quota_unsettled_total", "Responses that did not report their cost, so the whole reservation was charged.", labelDomain),
-		overReserve: counter("quota_over_reserve_units_total", "Units charged in excess of the reservation.", labelDomain),
-		invalid:     counter("invalid_requests_total", "Requests that failed validation, whether they were rejected or only reported.", labelDomain),
-		running:     newRunningMetrics(),
-		llm:         newLLMMetrics(),
-		panics: prometheus.NewCounter(prometheus.CounterOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "panics_total",
-			Help: "Internal errors. Each affects one request, which is aborted or gets HTTP 500 (error 50000)."}),
-		connections: prometheus.NewGauge(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "connections",
-			Help: "Open client connections (limit: --max-conns)."}),
-		turnedAway: counter("connections_refused_total", "Rejected client connections, by reason: full (--max-conns), client (--max-conns-per-client) or stopping.", labelReason),
-		unbegun:    counter("connections_unbegun_total", "Client connections that closed before their first request, by reason: tls (the handshake failed or timed out) or proxyProtocol (the PROXY header was missing, invalid or late).", labelReason),
-		bodyBytes: prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "request_body_bytes",
-			Help: "Memory used by request bodies (limit: --body-memory)."}, func() float64 { return float64(bodies()) }),
-		responseBytes: prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "answer_bytes",
-			Help: "Memory used by responses larger than 4 KiB (limit: a quarter of --body-memory)."}, func() float64 { return float64(responses()) }),
-		acceptPause: prometheus.NewCounter(prometheus.CounterOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "accept_pauses_total",
-			Help: "Times that the node paused accepting connections because it ran out of file descriptors or memory."}),
-		tunnels: prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "upgraded_connections",
-			Help: "Open client connections that were upgraded to another protocol, such as WebSocket."}, []string{labelDomain}),
+		requests: telemetry.NewMetrics(endpoints, stats),
+		seconds: histogram("upstream_seconds",
+			"Time to receive a backend's response, excluding any part that is streamed.", labelDomain),
+		failures: counter("upstream_failures_total",
+			"Backend requests that got no usable response, by reason.", labelDomain, labelReason),
+		retries: counter("upstream_retries_total",
+			"Requests that the node retried, either because of the retries setting or because a reused connection"+
+				" was closed.",
+			labelDomain),
+		notRetried: counter("upstream_retries_refused_total",
+			"Retries that were skipped because a fifth of the API's in-flight requests were already retries.",
+			labelDomain),
+		preSeconds: histogram("pre_api_seconds",
+			"Time to receive the complete response from a pre-check or forward auth service.", labelDomain),
+		preFailures: counter("pre_api_failures_total",
+			"Pre-check and forward auth requests that got no response, by reason.", labelDomain, labelReason),
+		preEnded: counter("pre_api_answers_total",
+			"Requests that a pre-check or forward auth service rejected with its own response.", labelDomain),
+		admitted: counter("quota_unavailable_admitted_total",
+			"Requests admitted without a quota decision because the limit fails open.", labelDomain),
+		shadowed: counter("quota_shadow_refused_total",
+			"Requests that a shadow limit would have rejected.", labelDomain),
+		overQuota: newSparseCounters("quota_refused_total",
+			"Requests rejected by a quota, by the quota's level (product, domain or endpoint) and the consumer's product.",
+			labelLevel, labelProduct),
+		unsettled: counter("quota_unsettled_total",
+			"Responses that did not report their cost, so the whole reservation was charged.", labelDomain),
+		overReserve: counter("quota_over_reserve_units_total",
+			"Units charged in excess of the reservation.", labelDomain),
+		invalid: counter("invalid_requests_total",
+			"Requests that failed validation, whether they were rejected or only reported.", labelDomain),
+		running: newRunningMetrics(),
+		llm:     newLLMMetrics(),
+		panics: prometheus.NewCounter(prometheus.CounterOpts{
+			Namespace: "tollgate",
+			Subsystem: "proxy",
+			Name:      "panics_total",
+			Help:      "Internal errors. Each affects one request, which is aborted or gets HTTP 500 (error 50000).",
+		}),
+		connections: prometheus.NewGauge(prometheus.GaugeOpts{
+			Namespace: "tollgate",
+			Subsystem: "proxy",
+			Name:      "connections",
+			Help:      "Open client connections (limit: --max-conns).",
+		}),
+		turnedAway: counter("connections_refused_total",
+			"Rejected client connections, by reason: full (--max-conns), client (--max-conns-per-client) or stopping.",
+			labelReason),
+		unbegun: counter("connections_unbegun_total",
+			"Client connections that closed before their first request, by reason: tls (the handshake failed or "+
+				"timed out) or proxyProtocol (the PROXY header was missing, invalid or late).",
+			labelReason),
+		bodyBytes: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Namespace: "tollgate",
+			Subsystem: "proxy",
+			Name:      "request_body_bytes",
+			Help:      "Memory used by request bodies (limit: --body-memory).",
+		}, func() float64 { return float64(bodies()) }),
+		responseBytes: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Namespace: "tollgate",
+			Subsystem: "proxy",
+			Name:      "answer_bytes",
+			Help:      "Memory used by responses larger than 4 KiB (limit: a quarter of --body-memory).",
+		}, func() float64 { return float64(responses()) }),
+		acceptPause: prometheus.NewCounter(prometheus.CounterOpts{
+			Namespace: "tollgate",
+			Subsystem: "proxy",
+			Name:      "accept_pauses_total",
+			Help:      "Times that the node paused accepting connections because it ran out of file descriptors or memory.",
+		}),
+		tunnels: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Namespace: "tollgate",
+			Subsystem: "proxy",
+			Name:      "upgraded_connections",
+			Help:      "Open client connections that were upgraded to another protocol, such as WebSocket.",
+		}, []string{labelDomain}),
 	}
+
 	for _, step := range []string{http1.FailedTLS, http1.FailedProxy} {
 		m.unbegun.WithLabelValues(step) // export the series from the start
 	}
 	for _, reason := range []string{clientlimit.Full, clientlimit.TooMany, clientlimit.Stopping} {
 		m.turnedAway.WithLabelValues(reason) // so that the first rejection shows as an increase
 	}
+
 	m.targets = newTargetMetrics()
 	var errs []error
-	all := []prometheus.Collector{m.requests, m.seconds, m.failures, m.retries, m.notRetried, m.preSeconds, m.preFailures, m.preEnded, m.admitted, m.shadowed, m.overQuota, m.unsettled, m.overReserve, m.invalid, m.panics, m.connections, m.turnedAway, m.unbegun, m.bodyBytes, m.responseBytes, m.acceptPause, m.tunnels}
+	all := []prometheus.Collector{
+		m.requests, m.seconds, m.failures, m.retries, m.notRetried,
+		m.preSeconds, m.preFailures, m.preEnded,
+		m.admitted, m.shadowed, m.overQuota, m.unsettled, m.overReserve,
+		m.invalid, m.panics, m.connections, m.turnedAway, m.unbegun,
+		m.bodyBytes, m.responseBytes, m.acceptPause, m.tunnels,
+	}
 	for _, c := range slices.Concat(all, m.targets.collectors(), m.running.collectors(), m.llm.collectors()) {
 		errs = append(errs, reg.Register(c))
 	}
@@ -127,38 +194,47 @@ type apiMetrics struct {
 	running                          runningRequests
 	tunnels                          prometheus.Gauge
 	// overQuota implements plugin.Env.OverQuota.
-	overQuota func(product string, level quota.Scope)
+	overQuota func(product string, scope quota.Scope)
 }
 
 func (m *metrics) forAPI(key string, log *slog.Logger) *apiMetrics {
-	d := &apiMetrics{
+	series := &apiMetrics{
 		upstream: serverMetrics{
-			seconds: m.seconds.WithLabelValues(key), retries: m.retries.WithLabelValues(key),
-			log: failureLog{log: log, msg: "a backend failed", api: key},
+			seconds: m.seconds.WithLabelValues(key),
+			retries: m.retries.WithLabelValues(key),
+			log:     failureLog{log: log, msg: "a backend failed", api: key},
 		},
 		preAPI: serverMetrics{
 			seconds: m.preSeconds.WithLabelValues(key),
 			log:     failureLog{log: log, msg: "a pre-check or forward auth request failed", api: key},
 		},
-		preEnded: m.preEnded.WithLabelValues(key),
-		admitted: m.admitted.WithLabelValues(key), shadowed: m.shadowed.WithLabelValues(key), unsettled: m.unsettled.WithLabelValues(key),
-		overReserve: m.overReserve.WithLabelValues(key), notRetried: m.notRetried.WithLabelValues(key),
-		overQuota: func(product string, level quota.Scope) {
-			m.overQuota.inc(key, levels[level], product)
+		preEnded:    m.preEnded.WithLabelValues(key),
+		admitted:    m.admitted.WithLabelValues(key),
+		shadowed:    m.shadowed.WithLabelValues(key),
+		unsettled:   m.unsettled.WithLabelValues(key),
+		overReserve: m.overReserve.WithLabelValues(key),
+		notRetried:  m.notRetried.WithLabelValues(key),
+		overQuota: func(product string, scope quota.Scope) {
+			m.overQuota.inc(key, levels[scope], product)
 		},
-		tunnels: m.tunnels.WithLabelValues(key), invalid: invalidRequests{total: m.invalid.WithLabelValues(key), log: log, api: key},
+		tunnels: m.tunnels.WithLabelValues(key),
+		invalid: invalidRequests{total: m.invalid.WithLabelValues(key), log: log, api: key},
 		running: m.running.forAPI(key),
 	}
+
 	for r := range upstream.Reasons {
-		d.upstream.failures[r] = m.failures.WithLabelValues(key, r.String())
-		d.preAPI.failures[r] = m.preFailures.WithLabelValues(key, r.String())
+		series.upstream.failures[r] = m.failures.WithLabelValues(key, r.String())
+		series.preAPI.failures[r] = m.preFailures.WithLabelValues(key, r.String())
 	}
-	return d
+	return series
 }
 
 // forget deletes the series of an API that is no longer deployed, except for its targets' series.
 func (m *metrics) forget(key string) {
-	for _, c := range []*prometheus.CounterVec{m.retries, m.notRetried, m.preEnded, m.admitted, m.shadowed, m.unsettled, m.overReserve, m.invalid} {
+	perAPI := []*prometheus.CounterVec{
+		m.retries, m.notRetried, m.preEnded, m.admitted, m.shadowed, m.unsettled, m.overReserve, m.invalid,
+	}
+	for _, c := range perAPI {
 		c.DeleteLabelValues(key)
 	}
 	for r := range upstream.Reasons {
@@ -202,13 +278,22 @@ type runningMetrics struct {
 
 func newRunningMetrics() *runningMetrics {
 	gauge := func(name, help string) *prometheus.GaugeVec {
-		return prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: name, Help: help}, []string{labelDomain})
+		return prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Namespace: "tollgate",
+			Subsystem: "proxy",
+			Name:      name,
+			Help:      help,
+		}, []string{labelDomain})
 	}
 	return &runningMetrics{
-		running:  gauge("concurrency_running", "Requests on this node that hold a concurrency slot."),
-		waiting:  gauge("concurrency_waiting", "Requests on this node that are waiting for a concurrency slot."),
-		waited:   histogram("concurrency_wait_seconds", "Time spent waiting for a concurrency slot, excluding requests that got one immediately.", labelDomain),
-		rejected: newSparseCounters("concurrency_refused_total", "Requests rejected by a concurrency limit, by the limit's level (product, domain or endpoint) and the consumer's product.", labelLevel, labelProduct),
+		running: gauge("concurrency_running", "Requests on this node that hold a concurrency slot."),
+		waiting: gauge("concurrency_waiting", "Requests on this node that are waiting for a concurrency slot."),
+		waited: histogram("concurrency_wait_seconds",
+			"Time spent waiting for a concurrency slot, excluding requests that got one immediately.", labelDomain),
+		rejected: newSparseCounters("concurrency_refused_total",
+			"Requests rejected by a concurrency limit, by the limit's level (product, domain or endpoint) and the"+
+				" consumer's product.",
+			labelLevel, labelProduct),
 	}
 }
 
@@ -227,13 +312,15 @@ func (m *runningMetrics) forget(key string) {
 type runningRequests struct {
 	running, waiting prometheus.Gauge
 	waited           prometheus.Observer
-	rejected         func(product string, level quota.Scope)
+	rejected         func(product string, scope quota.Scope)
 }
 
 func (m *runningMetrics) forAPI(key string) runningRequests {
 	return runningRequests{
-		running: m.running.WithLabelValues(key), waiting: m.waiting.WithLabelValues(key), waited: m.waited.WithLabelValues(key),
-		rejected: func(product string, level quota.Scope) { m.rejected.inc(key, levels[level], product) },
+		running:  m.running.WithLabelValues(key),
+		waiting:  m.waiting.WithLabelValues(key),
+		waited:   m.waited.WithLabelValues(key),
+		rejected: func(product string, scope quota.Scope) { m.rejected.inc(key, levels[scope], product) },
 	}
 }
 
@@ -249,13 +336,21 @@ func (r *runningRequests) Decided(waited time.Duration) {
 func (r *runningRequests) Began() { r.running.Inc() }
 func (r *runningRequests) Ended() { r.running.Dec() }
 
-func (r *runningRequests) Rejected(product string, level quota.Scope) { r.rejected(product, level) }
+func (r *runningRequests) Rejected(product string, scope quota.Scope) { r.rejected(product, scope) }
 
 // registerWaiting registers the metrics of the requests that wait for a limit.
 func registerWaiting(to prometheus.Registerer, room *waitroom.Room) error {
-	waiting := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "quota", Name: "held_requests",
-		Help: "Requests that are held because of a limit's wait setting."}, func() float64 { return float64(room.Waiting()) })
-	turnedAway := prometheus.NewCounterFunc(prometheus.CounterOpts{Namespace: "tollgate", Subsystem: "quota", Name: "wait_overflows_total",
-		Help: "Requests that were rejected instead of held, because too many were already waiting."}, func() float64 { return float64(room.TurnedAway()) })
+	waiting := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Namespace: "tollgate",
+		Subsystem: "quota",
+		Name:      "held_requests",
+		Help:      "Requests that are held because of a limit's wait setting.",
+	}, func() float64 { return float64(room.Waiting()) })
+	turnedAway := prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Namespace: "tollgate",
+		Subsystem: "quota",
+		Name:      "wait_overflows_total",
+		Help:      "Requests that were rejected instead of held, because too many were already waiting.",
+	}, func() float64 { return float64(room.TurnedAway()) })
 	return errors.Join(to.Register(waiting), to.Register(turnedAway))
 }

@@ -18,9 +18,14 @@ type llmMetrics struct {
 func newLLMMetrics() *llmMetrics {
 	const provider, model = "provider", "model"
 	return &llmMetrics{
-		requests: counter("llm_requests_total", "LLM requests that a provider has taken, by whether their cost was estimated.", labelDomain, provider, model, "estimated"),
-		tokens:   counter("llm_tokens_total", "Tokens charged, by kind: input, cachedInput, cacheWrite, cacheWrite1h, output or reasoning.", labelDomain, provider, model, "kind"),
-		dollars:  counter("llm_cost_dollars_total", "Dollars charged for LLM requests. The model is the entry of llm.prices.", labelDomain, provider, model),
+		requests: counter("llm_requests_total",
+			"LLM requests that a provider has taken, by whether their cost was estimated.",
+			labelDomain, provider, model, "estimated"),
+		tokens: counter("llm_tokens_total",
+			"Tokens charged, by kind: input, cachedInput, cacheWrite, cacheWrite1h, output or reasoning.",
+			labelDomain, provider, model, "kind"),
+		dollars: counter("llm_cost_dollars_total",
+			"Dollars charged for LLM requests. The model is the entry of llm.prices.", labelDomain, provider, model),
 	}
 }
 

@@ -16,42 +16,45 @@ type sparseCounters struct {
 }
 
 func newSparseCounters(name, help, first, second string) *sparseCounters {
-	return &sparseCounters{CounterVec: counter(name, help, labelDomain, first, second), series: map[string]map[[2]string]prometheus.Counter{}}
+	return &sparseCounters{
+		CounterVec: counter(name, help, labelDomain, first, second),
+		series:     map[string]map[[2]string]prometheus.Counter{},
+	}
 }
 
-func (s *sparseCounters) inc(domain, first, second string) {
+func (s *sparseCounters) inc(api, first, second string) {
 	labels := [2]string{first, second}
 	s.mu.RLock()
-	c := s.series[domain][labels]
+	c := s.series[api][labels]
 	s.mu.RUnlock()
 	if c == nil {
-		c = s.create(domain, labels)
+		c = s.create(api, labels)
 	}
 	c.Inc()
 }
 
-func (s *sparseCounters) create(domain string, labels [2]string) prometheus.Counter {
+func (s *sparseCounters) create(api string, labels [2]string) prometheus.Counter {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.series[domain] == nil {
-		s.series[domain] = map[[2]string]prometheus.Counter{}
+	if s.series[api] == nil {
+		s.series[api] = map[[2]string]prometheus.Counter{}
 	}
-	c := s.WithLabelValues(domain, labels[0], labels[1])
-	s.series[domain][labels] = c
+	c := s.WithLabelValues(api, labels[0], labels[1])
+	s.series[api][labels] = c
 	return c
 }
 
 // forget deletes an API's series that have the given first label, or all of them if that is empty.
-func (s *sparseCounters) forget(domain, first string) {
+func (s *sparseCounters) forget(api, first string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for labels := range s.series[domain] {
+	for labels := range s.series[api] {
 		if first == "" || labels[0] == first {
-			s.DeleteLabelValues(domain, labels[0], labels[1])
-			delete(s.series[domain], labels)
+			s.DeleteLabelValues(api, labels[0], labels[1])
+			delete(s.series[api], labels)
 		}
 	}
-	if len(s.series[domain]) == 0 {
-		delete(s.series, domain)
+	if len(s.series[api]) == 0 {
+		delete(s.series, api)
 	}
 }

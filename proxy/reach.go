@@ -36,7 +36,9 @@ func Reach(endpoints []config.Endpoint) []string {
 		hints[i] = pathHint(endpoints[i].Pattern)
 	}
 	for i, winner := range route.Shadowed(routesOf(endpoints)) {
-		hints[i] = fmt.Sprintf("no request reaches this route: %s matches all the same paths and takes precedence; remove one of the two, or make this path more specific", endpoints[winner].ID())
+		hints[i] = fmt.Sprintf("no request reaches this route: %s matches all the same paths and takes precedence; remove one of the"+
+			" two, or make this path more specific",
+			endpoints[winner].ID())
 	}
 	return hints
 }
@@ -48,7 +50,8 @@ var (
 	colonName   = regexp.MustCompile(`/:([A-Za-z_][A-Za-z0-9_]*)`)
 	plainName   = regexp.MustCompile(`^[\p{L}\p{N}_.$-]+$`)
 	// typed matches a typed variable in the style of Flask or ASP.NET.
-	typed = regexp.MustCompile(`\{([^{}:]+):(int|integer|long|number|float|double|decimal|bool|boolean|str|string|alpha|alnum|slug|uuid|guid|date|datetime|path|any)(\([^{}]*\))?\}`)
+	typed = regexp.MustCompile(`\{([^{}:]+):(int|integer|long|number|float|double|decimal|bool|boolean|` +
+		`str|string|alpha|alnum|slug|uuid|guid|date|datetime|path|any)(\([^{}]*\))?\}`)
 	query = regexp.MustCompile(`\?[^/?{}*]+=`)
 )
 
@@ -58,34 +61,52 @@ func pathHint(pattern string) string {
 	plain, names := withoutVariables(pattern)
 	switch {
 	case strings.Contains(plain, "#"):
-		return "no request reaches this route as intended, because clients never send what follows a #; remove it, or write %23 for the literal character"
+		return "no request reaches this route as intended, because clients never send what follows a #; remove it, " +
+			"or write %23 for the literal character"
 	case query.MatchString(plain):
 		before, _, _ := strings.Cut(pattern, "?")
-		return fmt.Sprintf("a query is not part of the path, and ? matches one character here; write %s, which matches requests with any query", before)
+		return fmt.Sprintf("a query is not part of the path, and ? matches one character here; write %s, which matches requests "+
+			"with any query",
+			before)
 	}
+
 	if m := encodedWild.FindString(plain); m != "" {
-		return fmt.Sprintf("no request reaches this route as intended: paths are decoded before matching, so %s matches only those three characters, encoded as %%25%s; write {name} for a variable or ? for any character", m, m[1:])
+		return fmt.Sprintf("no request reaches this route as intended: paths are decoded before matching, so %s matches only "+
+			"those three characters, encoded as %%25%s; write {name} for a variable or ? for any character",
+			m, m[1:])
 	}
 	if fault := gateFault(plain); fault != "" {
 		return "no request reaches this route: the gateway rejects it with error 40000 (" + fault + "); remove that from the path"
 	}
+
 	for _, name := range names {
 		switch before, greedy := strings.CutSuffix(name, "+"); {
 		case greedy && plainName.MatchString(before):
-			return fmt.Sprintf("{%s} matches one segment here; write ** for the rest of the path, as in %s", name, strings.Replace(pattern, "{"+name+"}", "**", 1))
+			return fmt.Sprintf("{%s} matches one segment here; write ** for the rest of the path, as in %s",
+				name, strings.Replace(pattern, "{"+name+"}", "**", 1))
 		case !plainName.MatchString(name):
-			return fmt.Sprintf("{%s} is a variable with this name, which matches anything; write {name:%s} for one that must match the regular expression", name, name)
+			return fmt.Sprintf("{%s} is a variable with this name, which matches anything; write {name:%s} for one that must match "+
+				"the regular expression",
+				name, name)
 		}
 	}
+
 	if m := typed.FindStringSubmatch(pattern); m != nil {
 		if m[2] == "path" {
-			return fmt.Sprintf("%s matches only the literal %s, because what follows the colon is a regular expression; write ** for the rest of the path, as in %s", m[0], m[2], strings.Replace(pattern, m[0], "**", 1))
+			return fmt.Sprintf("%s matches only the literal %s, because what follows the colon is a regular expression; write ** for"+
+				" the rest of the path, as in %s",
+				m[0], m[2], strings.Replace(pattern, m[0], "**", 1))
 		}
-		return fmt.Sprintf("%s matches only the literal %s, because what follows the colon is a regular expression; write {%s}, or an expression such as {%s:[0-9]+}", m[0], m[2], m[1], m[1])
+		return fmt.Sprintf("%s matches only the literal %s, because what follows the colon is a regular expression; write {%s}, "+
+			"or an expression such as {%s:[0-9]+}",
+			m[0], m[2], m[1], m[1])
 	}
+
 	for segment := range strings.SplitSeq(plain, "/") {
 		if trimmed := strings.TrimSpace(segment); trimmed != segment {
-			return fmt.Sprintf("has a leading or trailing space in %q, so only requests that include it as %%20 reach the route; remove the space", segment)
+			return fmt.Sprintf("has a leading or trailing space in %q, so only requests that include it as %%20 reach the route; "+
+				"remove the space",
+				segment)
 		}
 	}
 	if m := colonName.FindStringSubmatch(plain); m != nil {
@@ -103,7 +124,9 @@ func withoutVariables(pattern string) (plain string, names []string) {
 			b.WriteByte(pattern[i])
 			continue
 		}
-		from, depth := i+1, 0
+
+		from := i + 1
+		depth := 0
 		for ; i < len(pattern); i++ {
 			switch pattern[i] {
 			case '\\':
@@ -117,6 +140,7 @@ func withoutVariables(pattern string) (plain string, names []string) {
 				break
 			}
 		}
+
 		if body := pattern[from:min(i, len(pattern))]; !strings.Contains(body, ":") {
 			names = append(names, body)
 		}
@@ -139,8 +163,10 @@ func gateFault(plain string) string {
 		}
 		target = append(target, c)
 	}
+
 	var r httpreq.Request
-	if err := r.Check(&httpreq.Head{Method: []byte("GET"), Target: append([]byte("/k"), target...), Old: true}, 0); err != nil {
+	head := &httpreq.Head{Method: []byte("GET"), Target: append([]byte("/k"), target...), Old: true}
+	if err := r.Check(head, 0); err != nil {
 		_, text, _ := strings.Cut(err.Error(), "(")
 		return strings.TrimSuffix(text, ")")
 	}

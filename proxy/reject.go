@@ -19,81 +19,89 @@ import (
 
 // reject replaces the response with an error. It overwrites whatever a failed request has left of the backend's
 // response, which may include a 200 status.
-func (c *exchange) reject(e *apierror.Sealed) {
-	if c.isGRPC() {
-		c.rejectGRPC(e)
+func (e *exchange) reject(rejection *apierror.Sealed) {
+	if e.isGRPC() {
+		e.rejectGRPC(rejection)
 		return
 	}
-	if c.MCP != nil && c.rejectMCP(e) {
+	if e.MCP != nil && e.rejectMCP(rejection) {
 		return
 	}
+
 	var form *apierror.Form
-	if c.api != nil {
-		form = c.api.errors
+	if e.api != nil {
+		form = e.api.errors
 	}
-	e, hopeless := c.LLM.Explained(e)
-	a, status := &c.Response, form.Status(e.Code, e.Status)
-	if c.api != nil && c.api.speaksLLM() {
-		a.Make(status, c.LLMError(e, status))
-		a.Add(contentType, jsonType)
+	rejection, isPermanent := e.LLM.Explained(rejection)
+	resp := &e.Response
+	status := form.Status(rejection.Code, rejection.Status)
+	if e.api != nil && e.api.speaksLLM() {
+		resp.Make(status, e.LLMError(rejection, status))
+		resp.Add(contentType, jsonType)
 	} else {
-		about := apierror.Occasion{RequestID: c.ID, RetryAfter: c.RetryAfter, IsNative: c.api != nil && c.api.from.IsNative}
-		if limit, isPublic := c.Exceeded(); isPublic {
-			about.Limit = limit
+		occasion := apierror.Occasion{RequestID: e.ID, RetryAfter: e.RetryAfter, IsNative: e.api != nil && e.api.from.IsNative}
+		if limit, isPublic := e.Exceeded(); isPublic {
+			occasion.Limit = limit
 		}
-		body, lasts := form.Body(c.rejection[:0], e, about)
-		if !lasts {
-			c.rejection = body
+		body, isStatic := form.Body(e.rejection[:0], rejection, occasion)
+		if !isStatic {
+			e.rejection = body
 		}
-		a.Make(status, body)
-		a.Lasting = lasts
-		a.Add(contentType, form.ContentType())
+		resp.Make(status, body)
+		resp.Lasting = isStatic
+		resp.Add(contentType, form.ContentType())
 	}
-	if status == fasthttp.StatusUnauthorized || e == apierror.ScopeMissing { // the challenge names the required scopes
-		c.challenge(e)
+
+	if status == fasthttp.StatusUnauthorized || rejection == apierror.ScopeMissing { // the challenge names the required scopes
+		e.challenge(rejection)
 	}
-	if c.RetryAfter > 0 {
-		a.Add(retryAfter, strconv.AppendInt(c.retryAfter[:0], c.RetryAfter, 10))
+	if e.RetryAfter > 0 {
+		resp.Add(retryAfter, strconv.AppendInt(e.retryAfter[:0], e.RetryAfter, 10))
 	}
-	if hopeless || c.RetryAfter > longestRetry && c.api != nil && c.api.from.IsNative {
-		a.Add(shouldRetry, no)
+	waitIsTooLong := e.RetryAfter > longestRetry && e.api != nil && e.api.from.IsNative
+	if isPermanent || waitIsTooLong {
+		resp.Add(shouldRetry, no)
 	}
-	if e.Closes {
-		c.sending.Close, c.sending.Linger = true, true
+
+	if rejection.Closes {
+		e.sending.Close = true
+		e.sending.Linger = true
 	}
-	c.Rejected = true
+	e.Rejected = true
 }
 
-// speaksLLM reports whether the API's errors have the shapes of LLM providers, which a body template or the TOAST format overrides.
-func (d *liveAPI) speaksLLM() bool {
-	p := &d.from.Plugins
+// speaksLLM reports whether the API's errors have the shapes of LLM providers, which a body template or the TOAST
+// format overrides.
+func (a *liveAPI) speaksLLM() bool {
+	p := &a.from.Plugins
 	return p.LLM != nil && p.Errors != nil && p.Errors.Format == config.ErrorsProblem
 }
 
 // challenge adds the WWW-Authenticate header. If the API's error settings turned some other error into a 401,
 // no plugin has supplied a challenge, so the challenges of all plugins are sent.
-func (c *exchange) challenge(e *apierror.Sealed) {
-	if e.Status == fasthttp.StatusUnauthorized || e == apierror.ScopeMissing {
-		c.Response.Add(wwwAuthenticate, c.Challenge)
+func (e *exchange) challenge(rejection *apierror.Sealed) {
+	if rejection.Status == fasthttp.StatusUnauthorized || rejection == apierror.ScopeMissing {
+		e.Response.Add(wwwAuthenticate, e.Challenge)
 		return
 	}
-	for _, value := range c.api.plugins.Challenges() {
-		c.Response.Add(wwwAuthenticate, value)
+	for _, value := range e.api.plugins.Challenges() {
+		e.Response.Add(wwwAuthenticate, value)
 	}
 }
 
 // explained applies the API's status overrides to an explanation.
-func (c *exchange) explained(e Explanation) Explanation {
-	if a := e.Response; c.api != nil && a != nil && a.ResultCode != 0 && a.Status != http.StatusOK {
-		a.Status = c.api.errors.Status(a.ResultCode, a.Status)
+func (e *exchange) explained(result Explanation) Explanation {
+	if resp := result.Response; e.api != nil && resp != nil && resp.ResultCode != 0 && resp.Status != http.StatusOK {
+		resp.Status = e.api.errors.Status(resp.ResultCode, resp.Status)
 	}
-	return e
+	return result
 }
 
 var (
 	retryAfter      = []byte("Retry-After")
 	wwwAuthenticate = []byte("WWW-Authenticate")
-	shouldRetry, no = []byte("X-Should-Retry"), []byte("false")
+	shouldRetry     = []byte("X-Should-Retry")
+	no              = []byte("false")
 )
 
 // longestRetry is the longest Retry-After, in seconds, for which the SDKs of OpenAI and Anthropic should retry. Some would
@@ -105,13 +113,15 @@ const longestRetry = 60
 const statusLeft = 499
 
 // unlessLeft turns a client disconnect into statusLeft, so that it doesn't count as a rejection.
-func (c *exchange) unlessLeft(err error) error {
+func (e *exchange) unlessLeft(err error) error {
 	if err != upstream.ErrLeft {
 		return err
 	}
-	c.By, c.responded, c.clientLeft = "", true, true
-	c.Response.Make(statusLeft, nil)
-	c.sending.Close = true
+	e.By = ""
+	e.responded = true
+	e.clientLeft = true
+	e.Response.Make(statusLeft, nil)
+	e.sending.Close = true
 	return nil
 }
 
@@ -127,11 +137,11 @@ var (
 
 // isGRPC reports whether the request is a gRPC call, judging by its content type, which may name a codec.
 // gRPC-Web is treated as ordinary HTTP.
-func (c *exchange) isGRPC() bool {
-	if !c.downstream.Peer().HTTP2 {
+func (e *exchange) isGRPC() bool {
+	if !e.downstream.Peer().HTTP2 {
 		return false
 	}
-	value, _ := c.Request.Fields.First(header.ContentType)
+	value, _ := e.Request.Fields.First(header.ContentType)
 	if len(value) < len(grpcType) || !bytes.EqualFold(value[:len(grpcType)], grpcType) {
 		return false
 	}
@@ -140,14 +150,23 @@ func (c *exchange) isGRPC() bool {
 }
 
 // prepareGRPC takes a gRPC call's timeout from its grpc-timeout header.
-func (c *exchange) prepareGRPC() {
-	if !c.isGRPC() {
+func (e *exchange) prepareGRPC() {
+	if !e.isGRPC() {
 		return
 	}
-	c.Upstream.ResponseTimeout = upstream.Forever
-	if value, ok := c.Request.Fields.Value(grpcTimeout); ok {
-		c.Upstream.Timeout = readGRPCTimeout(value)
+	e.Upstream.ResponseTimeout = upstream.Forever
+	if value, ok := e.Request.Fields.Value(grpcTimeout); ok {
+		e.Upstream.Timeout = readGRPCTimeout(value)
 	}
+}
+
+var grpcTimeoutUnits = map[byte]time.Duration{
+	'H': time.Hour,
+	'M': time.Minute,
+	'S': time.Second,
+	'm': time.Millisecond,
+	'u': time.Microsecond,
+	'n': time.Nanosecond,
 }
 
 // readGRPCTimeout parses up to eight digits and a unit. It returns 0 for invalid input.
@@ -156,24 +175,25 @@ func readGRPCTimeout(value []byte) time.Duration {
 		return 0
 	}
 	n, err := strconv.ParseUint(string(value[:len(value)-1]), 10, 32)
-	unit := map[byte]time.Duration{'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': 1}[value[len(value)-1]]
-	if err != nil {
+	unit, ok := grpcTimeoutUnits[value[len(value)-1]]
+	if err != nil || !ok {
 		return 0
 	}
-	return min(time.Duration(n), upstream.Forever/max(unit, 1)) * unit
+	return min(time.Duration(n), upstream.Forever/unit) * unit
 }
 
 // rejectGRPC reports an error as a gRPC status, because gRPC clients ignore error bodies.
-func (c *exchange) rejectGRPC(e *apierror.Sealed) {
-	a := &c.Response
-	a.Make(http.StatusOK, nil)
-	a.Add(contentType, grpcType)
-	a.Add(grpcStatus, strconv.AppendInt(nil, int64(grpcCode(e)), 10))
-	a.Add(grpcMessage, escapeGRPC(e.Error()))
-	if e.Closes {
-		c.sending.Close, c.sending.Linger = true, true
+func (e *exchange) rejectGRPC(rejection *apierror.Sealed) {
+	resp := &e.Response
+	resp.Make(http.StatusOK, nil)
+	resp.Add(contentType, grpcType)
+	resp.Add(grpcStatus, strconv.AppendInt(nil, int64(grpcCode(rejection)), 10))
+	resp.Add(grpcMessage, escapeGRPC(rejection.Error()))
+	if rejection.Closes {
+		e.sending.Close = true
+		e.sending.Linger = true
 	}
-	c.Rejected = true
+	e.Rejected = true
 }
 
 // endGRPC returns the trailers for a backend failure or a revocation in mid-response, and nil for any other error.
@@ -189,6 +209,7 @@ func endGRPC(err error) header.List {
 	case failed.Reason == upstream.Timeout:
 		e = apierror.TimedOut
 	}
+
 	return header.List{
 		{Name: grpcStatus, Value: strconv.AppendInt(nil, int64(grpcCode(e)), 10)},
 		{Name: grpcMessage, Value: escapeGRPC(e.Error())},
@@ -197,13 +218,24 @@ func endGRPC(err error) header.List {
 
 // grpcCode maps a gateway error to a gRPC status code.
 func grpcCode(e *apierror.Sealed) int {
-	const invalidArgument, deadlineExceeded, permissionDenied, resourceExhausted, unimplemented, internal, unavailable, unauthenticated = 3, 4, 7, 8, 12, 13, 14, 16
+	const (
+		invalidArgument   = 3
+		deadlineExceeded  = 4
+		permissionDenied  = 7
+		resourceExhausted = 8
+		unimplemented     = 12
+		internal          = 13
+		unavailable       = 14
+		unauthenticated   = 16
+	)
+
 	if e.Code == apierror.QuotaExceeded.Code {
 		return resourceExhausted
 	}
 	if e.Code == apierror.InvalidRequest {
 		return invalidArgument
 	}
+
 	switch e.Status {
 	case http.StatusUnauthorized:
 		return unauthenticated

@@ -23,13 +23,13 @@ type bodyLimit struct {
 }
 
 // bodyLimit returns the limit of a route. The chain is nil if the route is not served.
-func (p *Proxy) bodyLimit(to *config.HTTPProxy, chain *plugin.Chain) bodyLimit {
-	node := p.cfg.maxBody()
+func (p *Proxy) bodyLimit(backend *config.HTTPProxy, chain *plugin.Chain) bodyLimit {
+	nodeLimit := p.cfg.maxBody()
 	if chain == nil || chain.WholeBody() == 0 {
-		return bodyLimit{max: min(node, cmp.Or(to.MaxRequestBody, node))}
+		return bodyLimit{max: min(nodeLimit, cmp.Or(backend.MaxRequestBody, nodeLimit))}
 	}
 	// A body that can never fit in memory is too large, rather than a reason to try again.
-	return bodyLimit{max: min(node, cmp.Or(to.MaxRequestBody, chain.WholeBody()), p.largestHeld()), whole: true}
+	return bodyLimit{max: min(nodeLimit, cmp.Or(backend.MaxRequestBody, chain.WholeBody()), p.largestHeld()), whole: true}
 }
 
 // largestHeld returns the size of the largest body that fits in one client's share of memory.
@@ -40,30 +40,32 @@ func (p *Proxy) largestHeld() int64 { return p.budget.Largest() - unacknowledged
 func unacknowledged(size int64) int64 { return min(size, h2flow.MostWindow) }
 
 // readBody buffers the request body or starts streaming it.
-func (c *exchange) readBody() error {
-	if c.read {
+func (e *exchange) readBody() error {
+	if e.read {
 		return nil
 	}
-	c.read = true
-	if c.WholeBody {
-		c.bodyBuffer.Wait, c.bodyBuffer.Most = true, int(c.maxBody)
+	e.read = true
+	if e.WholeBody {
+		e.bodyBuffer.Wait = true
+		e.bodyBuffer.Most = int(e.maxBody)
 	}
-	err := c.downstream.ReadBody(&c.Upstream, c.proxy.budget.Of(c.counted.Key()), &c.bodyBuffer)
+
+	err := e.downstream.ReadBody(&e.Upstream, e.proxy.budget.Of(e.counted.Key()), &e.bodyBuffer)
 	if err != nil {
-		c.Cause = err
-		return c.bodyRejection(err)
+		e.Cause = err
+		return e.bodyRejection(err)
 	}
-	c.upload, _ = c.Upstream.Coming.(*body.Upload)
+	e.upload, _ = e.Upstream.Coming.(*body.Upload)
 	return nil
 }
 
 // bodyRejection returns the error response for a body that could not be buffered. If memory is short, a native API also
 // tells the client when to retry, and whether its own requests are the cause.
-func (c *exchange) bodyRejection(err error) *apierror.Sealed {
-	if !errors.Is(err, body.ErrNoMemory) || !c.api.from.IsNative {
+func (e *exchange) bodyRejection(err error) *apierror.Sealed {
+	if !errors.Is(err, body.ErrNoMemory) || !e.api.from.IsNative {
 		return body.Rejection(err)
 	}
-	c.RetryAfter = 1
+	e.RetryAfter = 1
 	if errors.Is(err, body.ErrShareExhausted) {
 		return apierror.ShareExhausted
 	}
@@ -71,53 +73,55 @@ func (c *exchange) bodyRejection(err error) *apierror.Sealed {
 }
 
 // HoldLargeBody implements plugin.Bodies.
-func (c *exchange) HoldLargeBody() (pieces [][]byte, whole bool, err error) {
-	most := min(c.maxBody, c.proxy.largestHeld())
-	if !c.read && c.Request.Length <= most && most > int64(c.proxy.cfg.BodyBuffer) {
-		c.bodyBuffer.Most = int(most)
+func (e *exchange) HoldLargeBody() (pieces [][]byte, whole bool, err error) {
+	limit := min(e.maxBody, e.proxy.largestHeld())
+	if !e.read && e.Request.Length <= limit && limit > int64(e.proxy.cfg.BodyBuffer) {
+		e.bodyBuffer.Most = int(limit)
 	}
-	return c.HoldBody()
+	return e.HoldBody()
 }
 
 // HoldBody implements plugin.Bodies.
-func (c *exchange) HoldBody() (pieces [][]byte, whole bool, err error) {
-	c.bodyBuffer.Wait = true
-	if err := c.readBody(); err != nil {
+func (e *exchange) HoldBody() (pieces [][]byte, whole bool, err error) {
+	e.bodyBuffer.Wait = true
+	if err := e.readBody(); err != nil {
 		return nil, false, err
 	}
+
 	switch {
-	case c.Upstream.Coming != nil:
-		return c.bodyBuffer.Begun, false, nil
-	case len(c.bodyBuffer.Held.Pieces) > 0: // a plugin may have changed Upstream.Body
-		return c.bodyBuffer.Held.Pieces, true, nil
-	case len(c.bodyBuffer.Window[0]) > 0:
-		return c.bodyBuffer.Window[:], true, nil
+	case e.Upstream.Coming != nil:
+		return e.bodyBuffer.Begun, false, nil
+	case len(e.bodyBuffer.Held.Pieces) > 0: // a plugin may have changed Upstream.Body
+		return e.bodyBuffer.Held.Pieces, true, nil
+	case len(e.bodyBuffer.Window[0]) > 0:
+		return e.bodyBuffer.Window[:], true, nil
 	}
 	return nil, true, nil
 }
 
 // IsComplete implements plugin.Bodies.
-func (c *exchange) IsComplete() bool { return c.upload == nil || c.upload.IsWhole() }
+func (e *exchange) IsComplete() bool { return e.upload == nil || e.upload.IsWhole() }
 
 // stallTime is how long an upload must have waited for its client to be the likely cause of a backend's error. A backend
 // that is down or refuses the request says so sooner.
 const stallTime = 500 * time.Millisecond
 
 // IsStalled implements plugin.Bodies.
-func (c *exchange) IsStalled() bool { return !c.IsComplete() && c.upload.Waited() >= stallTime }
+func (e *exchange) IsStalled() bool { return !e.IsComplete() && e.upload.Waited() >= stallTime }
 
 // HoldDecoded implements plugin.Bodies.
-func (c *exchange) HoldDecoded(r io.Reader) ([][]byte, error) {
+func (e *exchange) HoldDecoded(r io.Reader) ([][]byte, error) {
 	// The compressed body stays in memory too, so the two must fit together.
-	compressed := c.bodyBuffer.Held.Charged()
-	most := min(c.maxBody, c.proxy.budget.Largest()-compressed-unacknowledged(compressed))
-	if most <= 0 {
+	compressed := e.bodyBuffer.Held.Charged()
+	limit := min(e.maxBody, e.proxy.budget.Largest()-compressed-unacknowledged(compressed))
+	if limit <= 0 {
 		return nil, apierror.BodyTooLarge
 	}
-	c.decoded = new(body.Held)
-	err := c.decoded.Fill(c.proxy.bodies, c.proxy.budget.Of(c.counted.Key()), r, most)
+
+	e.decoded = new(body.Held)
+	err := e.decoded.Fill(e.proxy.bodies, e.proxy.budget.Of(e.counted.Key()), r, limit)
 	if errors.Is(err, httpsyntax.ErrTooLarge) || errors.Is(err, body.ErrNoMemory) {
-		return nil, c.bodyRejection(err)
+		return nil, e.bodyRejection(err)
 	}
-	return slices.DeleteFunc(slices.Clone(c.decoded.Pieces), func(p []byte) bool { return len(p) == 0 }), err
+	return slices.DeleteFunc(slices.Clone(e.decoded.Pieces), func(p []byte) bool { return len(p) == 0 }), err
 }

@@ -26,90 +26,94 @@ import (
 
 // serve is the outermost request handler. It turns every outcome into a status, body, log line and metric.
 func (p *Proxy) serve(downstream server.Downstream) {
-	c := p.begin(downstream)
-	defer p.release(c)
-	p.respond(c, p.guard(c, (*exchange).whole))
+	e := p.begin(downstream)
+	defer p.release(e)
+	p.respond(e, p.guard(e, (*exchange).whole))
 }
 
 // respond sends and records the response. If err is nil, the response has already been filled in.
-func (p *Proxy) respond(c *exchange, err error) {
+func (p *Proxy) respond(e *exchange, err error) {
 	code := 0
 	if err == nil {
-		c.conclude(c.Response.Status)
+		e.conclude(e.Response.Status)
 	} else {
-		e, ok := err.(*apierror.Sealed)
+		rejection, ok := err.(*apierror.Sealed)
 		if !ok {
-			p.log.Error("a request failed unexpectedly", keyError, err, keyDomain, c.key(), keyEndpoint, c.endpoint)
-			e = apierror.Internal
+			p.log.Error("a request failed unexpectedly", keyError, err, keyDomain, e.key(), keyEndpoint, e.endpoint)
+			rejection = apierror.Internal
 		}
-		c.conclude(e.Status) // an API may send its errors with another status, which must not make them cost anything
-		c.reject(e)
-		code = e.Code
+		e.conclude(rejection.Status) // an API may send its errors with another status, which must not make them cost anything
+		e.reject(rejection)
+		code = rejection.Code
 	}
-	if p.guard(c, (*exchange).leave) != nil {
-		c.reject(apierror.Internal)
+	if p.guard(e, (*exchange).leave) != nil {
+		e.reject(apierror.Internal)
 	}
-	c.sending.Leaving = p.isLeaving()
-	c.complete()
-	c.sending.Request, c.sending.Broken = &c.counted, c.Broken
-	if c.isGRPC() {
-		c.sending.Ending = endGRPC
+
+	e.sending.Leaving = p.isLeaving()
+	e.complete()
+	e.sending.Request = &e.counted
+	e.sending.Broken = e.Broken
+	if e.isGRPC() {
+		e.sending.Ending = endGRPC
 	}
-	if c.api != nil {
-		c.sending.Owner = c.api
+	if e.api != nil {
+		e.sending.Owner = e.api
 	}
-	c.guardResponse()
-	length := c.downstream.Send(&c.Response, &c.sending)
-	_ = p.guard(c, func(c *exchange) error { // a panic here must not affect the response
+	e.guardResponse()
+	length := e.downstream.Send(&e.Response, &e.sending)
+
+	_ = p.guard(e, func(c *exchange) error { // a panic here must not affect the response
 		c.record(code, length)
 		return nil
 	})
 	if p.log.Enabled(context.Background(), slog.LevelDebug) {
-		c.logTo(p.log, c.Response.Status, code)
+		e.logTo(p.log, e.Response.Status, code)
 	}
 }
 
 // conclude settles the request's accounts, given the status of its response.
-func (c *exchange) conclude(status int) {
-	if c.clientLeft {
+func (e *exchange) conclude(status int) {
+	if e.clientLeft {
 		status = charge.NoStatus
 	}
-	c.Conclude(status)
-	if used := c.proxy.cfg.KeyUsed; used != nil && c.Consumer != nil {
-		if key := c.Key(); key != nil {
-			used(c.Consumer, key)
+	e.Conclude(status)
+	if used := e.proxy.cfg.KeyUsed; used != nil && e.Consumer != nil {
+		if key := e.Key(); key != nil {
+			used(e.Consumer, key)
 		}
 	}
 }
 
 // complete adds the headers that every response carries.
-func (c *exchange) complete() {
-	c.tellID()
-	if _, ok := c.Response.Fields.First(header.Date); !ok {
-		c.Response.Add(dateName, c.proxy.clock.date(time.Now()))
+func (e *exchange) complete() {
+	e.tellID()
+	if _, ok := e.Response.Fields.First(header.Date); !ok {
+		e.Response.Add(dateName, e.proxy.clock.date(time.Now()))
 	}
 }
 
-func (c *exchange) logTo(log *slog.Logger, status, code int) {
-	log.Debug("request", keyMethod, c.Request.Method, keyDomain, c.key(), keyEndpoint, c.endpoint,
-		keyStatus, status, keyCode, code, keyTookSeconds, time.Since(c.downstream.Began()).Seconds(), keyCause, c.Cause)
+func (e *exchange) logTo(log *slog.Logger, status, code int) {
+	log.Debug("request", keyMethod, e.Request.Method, keyDomain, e.key(), keyEndpoint, e.endpoint,
+		keyStatus, status, keyCode, code, keyTookSeconds, time.Since(e.downstream.Began()).Seconds(), keyCause, e.Cause)
 }
 
 // panicked counts a panic and logs it with its stack.
 func (p *Proxy) panicked(v any, where ...any) {
 	p.metrics.panics.Inc()
-	p.log.Error("a request panicked", append(where, slog.String(keyPanic, fmt.Sprint(v)), slog.String(keyStack, string(debug.Stack())))...)
+	attrs := append(where, slog.String(keyPanic, fmt.Sprint(v)), slog.String(keyStack, string(debug.Stack())))
+	p.log.Error("a request panicked", attrs...)
 }
 
 // guard runs one stage of the pipeline and converts a panic into an error.
-func (p *Proxy) guard(c *exchange, stretch func(*exchange) error) (err error) {
+func (p *Proxy) guard(e *exchange, stage func(*exchange) error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
-			p.panicked(v, keyDomain, c.key(), keyEndpoint, c.endpoint)
+			p.panicked(v, keyDomain, e.key(), keyEndpoint, e.endpoint)
 			err = apierror.Internal
 		}
 	}()
-	return stretch(c)
+	return stage(e)
 }
 
 // clock caches the value of the Date header for one second.
@@ -130,68 +134,105 @@ func (c *clock) date(now time.Time) []byte {
 	return t.date
 }
 
-// levels holds the names of the quota levels for logs and metrics.
-var levels = [...]string{quota.NoScope: "", quota.ScopeProduct: "product", quota.ScopeAPI: "domain", quota.ScopeEndpoint: "endpoint"}
+// levels holds the names of the quota scopes for logs and metrics.
+var levels = [...]string{
+	quota.NoScope:       "",
+	quota.ScopeProduct:  "product",
+	quota.ScopeAPI:      "domain",
+	quota.ScopeEndpoint: "endpoint",
+}
 
 // record records the request's outcome. Durations and final byte counts are added when the response completes.
-func (c *exchange) record(code int, length int64) {
-	t := &c.outcome
-	units, reserved, charged := c.Cost()
-	*t = telemetry.Outcome{
-		Series: c.series, Trace: c.trace, Host: c.Upstream.Forwarded.Host, Scheme: c.Upstream.Forwarded.Scheme,
-		ErrorStatus: c.errorStatus, Sent: length, Charged: charged, Log: c.proxy.cfg.AccessLog,
+func (e *exchange) record(code int, length int64) {
+	outcome := &e.outcome
+	units, reserved, charged := e.Cost()
+	*outcome = telemetry.Outcome{
+		Series:      e.series,
+		Trace:       e.trace,
+		Host:        e.Upstream.Forwarded.Host,
+		Scheme:      e.Upstream.Forwarded.Scheme,
+		ErrorStatus: e.errorStatus,
+		Sent:        length,
+		Charged:     charged,
+		Log:         e.proxy.cfg.AccessLog,
 		Entry: accesslog.Entry{
-			Time: c.downstream.Began(), RequestID: c.ID, ClientAddress: c.Upstream.Forwarded.Client,
-			Method: c.Request.Method, Path: c.Request.Target,
-			API: c.key(), Endpoint: c.endpoint, Tool: c.tool(), PublicURL: c.publicURL,
-			Status: c.Response.Status, ResultCode: code,
-			Plugin: c.By, QuotaUnits: units, QuotaReserved: reserved, QuotaLevel: levels[c.LimitScope], Waited: c.Waited, Shadowed: c.Shadowed, ClientError: c.ClientError,
-			Upstream: c.Server, NamedAddress: c.ServerAddress, UpstreamTime: c.ServerTook,
+			Time:          e.downstream.Began(),
+			RequestID:     e.ID,
+			ClientAddress: e.Upstream.Forwarded.Client,
+			Method:        e.Request.Method,
+			Path:          e.Request.Target,
+			API:           e.key(),
+			Endpoint:      e.endpoint,
+			Tool:          e.tool(),
+			PublicURL:     e.publicURL,
+			Status:        e.Response.Status,
+			ResultCode:    code,
+			Plugin:        e.By,
+			QuotaUnits:    units,
+			QuotaReserved: reserved,
+			QuotaLevel:    levels[e.LimitScope],
+			Waited:        e.Waited,
+			Shadowed:      e.Shadowed,
+			ClientError:   e.ClientError,
+			Upstream:      e.Server,
+			NamedAddress:  e.ServerAddress,
+			UpstreamTime:  e.ServerTook,
 		},
 	}
-	who, product := c.sender()
-	if who != nil {
-		t.Consumer, t.Product = who.ID, product
+
+	consumer, product := e.sender()
+	if consumer != nil {
+		outcome.Consumer = consumer.ID
+		outcome.Product = product
 	}
 	if product != "" {
-		t.Sold = c.api.soldBy(product)
+		outcome.Sold = e.api.soldBy(product)
 	}
-	if rejected := c.proxy.cfg.Rejected; rejected != nil && who != nil && code != 0 {
-		limit, _ := c.Exceeded()
-		rejected(Rejection{API: c.api.key, Consumer: who, Code: code, Limit: limit})
+	if rejected := e.proxy.cfg.Rejected; rejected != nil && consumer != nil && code != 0 {
+		limit, _ := e.Exceeded()
+		rejected(Rejection{API: e.api.key, Consumer: consumer, Code: code, Limit: limit})
 	}
-	if c.LLM != nil {
-		t.Metered = &c.LLM.Logged
+
+	if e.LLM != nil {
+		outcome.Metered = &e.LLM.Logged
 	}
-	if t.Log != nil {
-		if c.trace != nil {
-			t.TraceID = []byte(c.trace.ID())
+	if outcome.Log != nil {
+		if e.trace != nil {
+			outcome.TraceID = []byte(e.trace.ID())
 		} else {
-			t.TraceID = traceID(c.Request.Fields)
+			outcome.TraceID = traceID(e.Request.Fields)
 		}
 	}
-	if !c.proxy.cfg.LogQueries {
-		t.Path = withoutQuery(t.Path)
-	} else if c.Server == "" { // no backend took the request, so it may have been meant for any API
-		t.Path = c.proxy.table.Load().keyParameters.Strip(t.Path)
+	if !e.proxy.cfg.LogQueries {
+		outcome.Path = withoutQuery(outcome.Path)
+	} else if e.Server == "" { // no backend took the request, so it may have been meant for any API
+		outcome.Path = e.proxy.table.Load().keyParameters.Strip(outcome.Path)
 	}
-	c.downstream.Record(t)
+	e.downstream.Record(outcome)
 }
 
 // respondUnread sends and logs an error response without reading the client's request.
-func (p *Proxy) respondUnread(to io.Writer, address []byte, say *apierror.Sealed) error {
+func (p *Proxy) respondUnread(to io.Writer, address []byte, rejection *apierror.Sealed) error {
 	var buf [2 * 16]byte
-	id, begun := newID(&buf), time.Now()
-	_, err := to.Write(http1.RawResponse(say, id, p.clock.date(begun)))
+	id := newID(&buf)
+	begun := time.Now()
+	_, err := to.Write(http1.RawResponse(rejection, id, p.clock.date(begun)))
+
 	if log := p.cfg.AccessLog; log != nil {
-		e := accesslog.Entry{
-			Time: begun, RequestID: id, ClientAddress: address,
-			Status: say.Status, ResultCode: say.Code, BytesOut: int64(len(say.Body)), Total: time.Since(begun),
+		entry := accesslog.Entry{
+			Time:          begun,
+			RequestID:     id,
+			ClientAddress: address,
+			Status:        rejection.Status,
+			ResultCode:    rejection.Code,
+			BytesOut:      int64(len(rejection.Body)),
+			Total:         time.Since(begun),
 		}
 		if err != nil {
-			e.BytesOut, e.Cut = 0, accesslog.Client
+			entry.BytesOut = 0
+			entry.Cut = accesslog.Client
 		}
-		log.Put(log.Record(&e))
+		log.Put(log.Record(&entry))
 	}
 	return err
 }
@@ -242,7 +283,9 @@ func (s *logThrottle) line(now time.Time) (omitted int, due bool) {
 		s.omitted++
 		return 0, false
 	}
-	omitted, s.last, s.omitted = s.omitted, now, 0
+	omitted = s.omitted
+	s.last = now
+	s.omitted = 0
 	return omitted, true
 }
 
@@ -271,6 +314,7 @@ func (i *invalidRequests) Rejected() { i.total.Inc() }
 func (i *invalidRequests) Reported(endpoint, clientError string) {
 	i.total.Inc()
 	if omitted, due := i.lines.line(time.Now()); due {
-		i.log.Warn("admitted a request that failed validation", keyDomain, i.api, keyEndpoint, endpoint, keyViolation, clientError, keyOmitted, omitted)
+		i.log.Warn("admitted a request that failed validation",
+			keyDomain, i.api, keyEndpoint, endpoint, keyViolation, clientError, keyOmitted, omitted)
 	}
 }

@@ -16,8 +16,8 @@ type TargetTraffic struct {
 // Traffic lists the backends that have been sent requests, in no particular order.
 func (p *Proxy) Traffic() (list []TargetTraffic) {
 	failures := sumByTarget(p.metrics.targets.failures)
-	for at, requests := range sumByTarget(p.metrics.targets.requests) {
-		list = append(list, TargetTraffic{at.api, at.target, requests, failures[at]})
+	for name, requests := range sumByTarget(p.metrics.targets.requests) {
+		list = append(list, TargetTraffic{API: name.api, Target: name.target, Requests: requests, Failures: failures[name]})
 	}
 	return list
 }
@@ -31,22 +31,24 @@ func sumByTarget(counters *prometheus.CounterVec) map[targetName]uint64 {
 		defer close(series)
 		counters.Collect(series)
 	}()
+
 	sums := map[targetName]uint64{}
-	for one := range series {
+	for metric := range series {
 		var m dto.Metric
-		if one.Write(&m) != nil || m.GetCounter().GetValue() == 0 {
+		if metric.Write(&m) != nil || m.GetCounter().GetValue() == 0 {
 			continue
 		}
-		var at targetName
+
+		var name targetName
 		for _, l := range m.GetLabel() {
 			switch l.GetName() {
 			case labelDomain:
-				at.api = l.GetValue()
+				name.api = l.GetValue()
 			case labelTarget:
-				at.target = l.GetValue()
+				name.target = l.GetValue()
 			}
 		}
-		sums[at] += uint64(m.GetCounter().GetValue())
+		sums[name] += uint64(m.GetCounter().GetValue())
 	}
 	return sums
 }

@@ -5,16 +5,16 @@ import "sync"
 // This file serves the requests that wait for a limit: it bounds their bodies, and checks that their routes are live.
 
 // HasChanged implements plugin.Route.
-func (c *exchange) HasChanged() bool {
-	if await := c.proxy.cfg.AwaitRoutes; await != nil && !await(handoverWait) {
+func (e *exchange) HasChanged() bool {
+	if await := e.proxy.cfg.AwaitRoutes; await != nil && !await(handoverWait) {
 		return true
 	}
 
-	live := c.proxy.table.Load()
-	if live != c.matched.table && !c.matchesAlike(live) {
+	live := e.proxy.table.Load()
+	if live != e.matched.table && !e.matchesAlike(live) {
 		return true
 	}
-	c.matched.table = live
+	e.matched.table = live
 	return false
 }
 
@@ -28,15 +28,15 @@ type match struct {
 }
 
 // matchesAlike reports whether another table leads the request to an equivalent endpoint of the same API.
-func (c *exchange) matchesAlike(t *table) bool {
-	r := &c.Request
-	found, ok, err := t.mounts.Find(r.Host, c.matched.path, c.matched.route)
-	if !ok || err != nil || found.API.key != c.api.key || found.Path != len(r.Mounted) {
+func (e *exchange) matchesAlike(t *table) bool {
+	r := &e.Request
+	found, ok, err := t.mounts.Find(r.Host, e.matched.path, e.matched.route)
+	if !ok || err != nil || found.API.key != e.api.key || found.Path != len(r.Mounted) {
 		return false
 	}
 
 	live := found.API
-	if live == c.api {
+	if live == e.api {
 		return true
 	}
 
@@ -45,7 +45,7 @@ func (c *exchange) matchesAlike(t *table) bool {
 	if !ok || live.lacksSecret || live.routes.Ambiguous(r.Method, path, i) {
 		return false
 	}
-	return c.api.plugins.TreatsAlike(&c.Exchange, c.matched.endpoint, live.plugins, i)
+	return e.api.plugins.TreatsAlike(&e.Exchange, e.matched.endpoint, live.plugins, i)
 }
 
 // waitingBodies bounds the memory that the bodies of waiting requests use.
@@ -64,17 +64,17 @@ func (w *waitingBodies) add(customer string, size int64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	own := w.byCustomer[customer]
-	available := w.limit - (w.total - own)
-	if own > 0 {
+	used := w.byCustomer[customer]
+	available := w.limit - (w.total - used)
+	if used > 0 {
 		available = available * 3 / 4
 	}
-	if own+size > available {
+	if used+size > available {
 		return false
 	}
 
 	w.total += size
-	w.byCustomer[customer] = own + size
+	w.byCustomer[customer] = used + size
 	return true
 }
 
@@ -98,22 +98,22 @@ type waitingBody struct {
 }
 
 // BeginWait implements plugin.Bodies.
-func (c *exchange) BeginWait(customer string) bool {
-	if c.waiting.readAhead {
+func (e *exchange) BeginWait(customer string) bool {
+	if e.waiting.readAhead {
 		return true
 	}
 
-	size := c.bodyBuffer.Held.Charged()
-	if c.decoded != nil {
-		size += c.decoded.Charged()
+	size := e.bodyBuffer.Held.Charged()
+	if e.decoded != nil {
+		size += e.decoded.Charged()
 	}
-	if c.upload != nil {
-		size += c.upload.Charged()
+	if e.upload != nil {
+		size += e.upload.Charged()
 	}
-	if size > 0 && !c.proxy.waitingBodies.add(customer, size) {
+	if size > 0 && !e.proxy.waitingBodies.add(customer, size) {
 		return false
 	}
-	c.waiting = waitingBody{customer: customer, size: size}
+	e.waiting = waitingBody{customer: customer, size: size}
 	return true
 }
 
@@ -122,32 +122,32 @@ func (c *exchange) BeginWait(customer string) bool {
 const hidingBody = 32 << 10
 
 // ReadAhead implements plugin.Bodies.
-func (c *exchange) ReadAhead() error {
-	length := c.Request.Length
-	if c.read || c.TooLarge || length < hidingBody || c.downstream.Peer().HTTP2 {
+func (e *exchange) ReadAhead() error {
+	length := e.Request.Length
+	if e.read || e.TooLarge || length < hidingBody || e.downstream.Peer().HTTP2 {
 		return nil
 	}
-	if !c.proxy.waitingBodies.add(c.waiting.customer, length) {
+	if !e.proxy.waitingBodies.add(e.waiting.customer, length) {
 		return nil
 	}
 
-	c.waiting.size = length
-	c.waiting.readAhead = true
-	c.bodyBuffer.Wait = true
-	c.bodyBuffer.Most = int(length)
-	return c.readBody()
+	e.waiting.size = length
+	e.waiting.readAhead = true
+	e.bodyBuffer.Wait = true
+	e.bodyBuffer.Most = int(length)
+	return e.readBody()
 }
 
 // EndWait implements plugin.Bodies.
-func (c *exchange) EndWait() {
-	if !c.waiting.readAhead {
-		c.releaseWaitingBody()
+func (e *exchange) EndWait() {
+	if !e.waiting.readAhead {
+		e.releaseWaitingBody()
 	}
 }
 
-func (c *exchange) releaseWaitingBody() {
-	if c.waiting.size > 0 {
-		c.proxy.waitingBodies.remove(c.waiting.customer, c.waiting.size)
-		c.waiting.size = 0
+func (e *exchange) releaseWaitingBody() {
+	if e.waiting.size > 0 {
+		e.proxy.waitingBodies.remove(e.waiting.customer, e.waiting.size)
+		e.waiting.size = 0
 	}
 }

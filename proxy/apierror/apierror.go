@@ -85,7 +85,8 @@ func (s *Sealed) Reason() string {
 // Because returns the error with an explanation added to its message.
 func (s *Sealed) Because(why string) *Sealed {
 	explained := New(s.Status, s.Code, s.Reason()+" ("+why+")").Seal()
-	explained.Closes, explained.Detail = s.Closes, s.Detail
+	explained.Closes = s.Closes
+	explained.Detail = s.Detail
 	return explained
 }
 
@@ -197,7 +198,9 @@ var (
 	// NoMemory means that the total or per-client budget for request bodies is exhausted.
 	NoMemory = New(503, 50301, "Node holds too many request bodies").SealClosing()
 	// ShareExhausted replaces NoMemory on native APIs if the node has memory left, but not for this client.
-	ShareExhausted = NoMemory.WithDetail("This client address has used up its share of the memory for request bodies, which is an eighth of --body-memory. Retry when one of its requests has finished.")
+	ShareExhausted = NoMemory.WithDetail(
+		"This client address has used up its share of the memory for request bodies, which is an eighth of " +
+			"--body-memory. Retry when one of its requests has finished.")
 	// ResponsesFull means that the budget for responses is exhausted.
 	ResponsesFull = New(503, 50301, "Node has too many answers in memory").Seal()
 	// Loop rejects a request that is in a forwarding loop.
@@ -229,27 +232,30 @@ func preflight(why string) *Sealed {
 // CodeNoSlot is the code of a rejection by a concurrency limit.
 const CodeNoSlot = 42901
 
-func tooMany(whose string) *Sealed {
-	return New(429, CodeNoSlot, "Too many calls in flight (limit of the "+whose+")").Seal()
+func tooMany(scope string) *Sealed {
+	return New(429, CodeNoSlot, "Too many calls in flight (limit of the "+scope+")").Seal()
 }
 
 // Malformed returns error 40000 with the given detail.
-func Malformed(what string) *Sealed {
-	return New(400, 40000, "Malformed request ("+what+")").SealClosing()
+func Malformed(detail string) *Sealed {
+	return New(400, 40000, "Malformed request ("+detail+")").SealClosing()
 }
 
 // InvalidRequest is the code of NotInDocument.
 const InvalidRequest = 40001
 
 // NotInDocument returns error 40001 with the given OpenAPI violation.
-func NotInDocument(what string) *Sealed {
-	return New(400, InvalidRequest, "Request does not match the document ("+what+")").Seal()
+func NotInDocument(violation string) *Sealed {
+	return New(400, InvalidRequest, "Request does not match the document ("+violation+")").Seal()
 }
 
 // Codes lists all the client port's error codes in ascending order.
 var Codes = []int{
 	20001, 20002, 20004, 20005, 20006, 20008,
-	40000, 40001, 40002, 40100, 40101, 40200, 40201, 40300, 40301, 40302, 40303, 40304, 40305, 40306, 40400, 40401, 40402, 40800, 41300, 41700, 42900, 42901, 42902, 43100, 50000, 50100, 50200, 50201, 50202, 50300, 50301, 50302, 50303, 50400, 50800,
+	40000, 40001, 40002, 40100, 40101, 40200, 40201,
+	40300, 40301, 40302, 40303, 40304, 40305, 40306,
+	40400, 40401, 40402, 40800, 41300, 41700, 42900, 42901, 42902, 43100,
+	50000, 50100, 50200, 50201, 50202, 50300, 50301, 50302, 50303, 50400, 50800,
 }
 
 // MaxCodes is an upper bound on len(Codes).

@@ -49,13 +49,15 @@ func NewForm(from *config.Errors) (f *Form, err error) {
 	if from == nil {
 		return nil, nil
 	}
+
 	f = &Form{statuses: from.Statuses, contentType: toastType}
 	switch {
 	case from.Body != nil:
 		f.contentType = ownType
 		f.pieces, err = cut(from.Body, config.ErrorValues)
 	case from.Format == config.ErrorsProblem:
-		f.contentType, f.isProblem = problemType, true
+		f.contentType = problemType
+		f.isProblem = true
 		f.pieces, err = cut([]byte(problem), append([]string{title}, config.ErrorValues...))
 	}
 	return f, err
@@ -79,59 +81,67 @@ func (f *Form) ContentType() []byte {
 	return f.contentType
 }
 
-// Body renders an error body. If the lasts result is true, the body is shared with e and must not be modified.
-// Otherwise the body has been appended to the room buffer.
-func (f *Form) Body(room []byte, e *Sealed, about Occasion) (body []byte, lasts bool) {
+// Body renders an error body. If isStatic is true, the body is shared with e and must not be modified. Otherwise the
+// body has been appended to buf.
+func (f *Form) Body(buf []byte, e *Sealed, occasion Occasion) (body []byte, isStatic bool) {
 	if f == nil || f.pieces == nil {
 		return e.Body, true
 	}
+
 	status := f.Status(e.Code, e.Status)
 	for i := range f.pieces {
 		p := &f.pieces[i]
-		room = append(room, p.before...)
+		buf = append(buf, p.before...)
 		switch p.name {
 		case "code":
-			room = strconv.AppendInt(room, int64(e.Code), 10)
+			buf = strconv.AppendInt(buf, int64(e.Code), 10)
 		case "status":
-			room = strconv.AppendInt(room, int64(status), 10)
+			buf = strconv.AppendInt(buf, int64(status), 10)
 		case "message":
-			room = append(room, e.message...)
+			buf = append(buf, e.message...)
 		case "requestId":
-			room = appendVisible(room, about.RequestID)
+			buf = appendVisible(buf, occasion.RequestID)
 		case "retryAfter":
-			if about.RetryAfter > 0 {
-				room = strconv.AppendInt(room, about.RetryAfter, 10)
+			if occasion.RetryAfter > 0 {
+				buf = strconv.AppendInt(buf, occasion.RetryAfter, 10)
 			} else if p.alone {
-				room = append(room, "null"...)
+				buf = append(buf, "null"...)
 			}
 		case title:
 			if phrase := http.StatusText(status); phrase != "" {
-				room = append(room, phrase...) // phrases never need escaping
+				buf = append(buf, phrase...) // phrases never need escaping
 			} else {
-				room = append(room, e.message...)
+				buf = append(buf, e.message...)
 			}
 		}
 	}
+
 	if f.isProblem {
-		room = append(appendExtensions(room[:len(room)-len("}")], e, about), '}')
+		buf = appendExtensions(buf[:len(buf)-len("}")], e, occasion)
+		buf = append(buf, '}')
 	}
-	return room, false
+	return buf, false
 }
 
 // appendExtensions appends the fields that only some problem documents have.
-func appendExtensions(dst []byte, e *Sealed, about Occasion) []byte {
+func appendExtensions(dst []byte, e *Sealed, occasion Occasion) []byte {
 	if e.Detail != "" {
-		dst = append(append(append(dst, `,"reason":"`...), inText(e.Detail)...), '"')
+		dst = append(dst, `,"reason":"`...)
+		dst = append(dst, inText(e.Detail)...)
+		dst = append(dst, '"')
 	}
-	if !about.IsNative {
+	if !occasion.IsNative {
 		return dst
 	}
-	if len(about.Limit) > 0 {
-		dst = append(appendVisible(append(dst, `,"limit":"`...), about.Limit), '"')
+
+	if len(occasion.Limit) > 0 {
+		dst = append(dst, `,"limit":"`...)
+		dst = appendVisible(dst, occasion.Limit)
+		dst = append(dst, '"')
 	}
 	isLimit := e.Code == QuotaExceeded.Code || e.Status == http.StatusTooManyRequests || e.Status == http.StatusPaymentRequired
-	if isLimit && about.RetryAfter > 0 {
-		dst = strconv.AppendInt(append(dst, `,"retryAfter":`...), about.RetryAfter, 10)
+	if isLimit && occasion.RetryAfter > 0 {
+		dst = strconv.AppendInt(append(dst, `,"retryAfter":`...), occasion.RetryAfter, 10)
 	}
 	return dst
 }
@@ -175,6 +185,7 @@ func cut(value []byte, names []string) (pieces []piece, err error) {
 	if err := json.Compact(&compact, value); err != nil {
 		return nil, errors.New("the body is not valid JSON")
 	}
+
 	c := cutter{names: names}
 	for rest := compact.Bytes(); len(rest) > 0; {
 		end := 1
@@ -211,8 +222,8 @@ type cutter struct {
 	before []byte
 }
 
-func (c *cutter) end(name string, alone bool) {
-	c.pieces = append(c.pieces, piece{c.before, name, alone})
+func (c *cutter) end(name string, isNumber bool) {
+	c.pieces = append(c.pieces, piece{c.before, name, isNumber})
 	c.before = nil
 }
 
@@ -226,6 +237,7 @@ func (c *cutter) text(quoted []byte) {
 		c.end(name, true)
 		return
 	}
+
 	c.before = append(c.before, '"')
 	for s != "" {
 		at, name := c.next(s)

@@ -74,9 +74,9 @@ func (l List) Mark(name []byte, traits Traits) {
 }
 
 // MarkAll adds traits to every field that already has one of the traits in the first argument.
-func (l List) MarkAll(of, traits Traits) {
+func (l List) MarkAll(having, traits Traits) {
 	for i := range l {
-		if l[i].Traits&of != 0 {
+		if l[i].Traits&having != 0 {
 			l[i].Traits |= traits
 		}
 	}
@@ -220,7 +220,8 @@ const Withheld = Hop | Ours | Replaced
 
 // Single covers the fields that may appear only once. Duplicates would be ambiguous, because some programs read
 // the first and others the last.
-const Single = Authorization | Timestamp | Host | ContentLength | TransferEncoding | ContentType | Expect | Origin | RequestMethod
+const Single = Authorization | Timestamp | Host | ContentLength | TransferEncoding | ContentType |
+	Expect | Origin | RequestMethod
 
 var traits = map[string]Traits{
 	"authorization":     Authorization | Protected,
@@ -302,9 +303,12 @@ type entry struct {
 	traits Traits
 }
 
+// caseBit is the bit that makes an ASCII letter lowercase.
+const caseBit = 0x20
+
 func hash(name []byte) uint8 {
 	n := len(name)
-	return uint8(n) + 31*(name[0]|0x20) + 7*(name[n/2]|0x20) + 3*(name[n-1]|0x20)
+	return uint8(n) + 31*(name[0]|caseBit) + 7*(name[n/2]|caseBit) + 3*(name[n-1]|caseBit)
 }
 
 // Lookup returns the traits for a field name, ignoring case.
@@ -312,12 +316,14 @@ func Lookup(name []byte) Traits {
 	if len(name) == 0 {
 		return 0
 	}
+
 	for i := hash(name); table[i].name != ""; i++ {
 		if e := &table[i]; len(e.name) == len(name) && hasPrefix(name, e.name) {
 			return e.traits
 		}
 	}
-	if name[0]|0x20 != 'x' {
+
+	if name[0]|caseBit != 'x' {
 		return 0
 	}
 	for _, f := range families {
@@ -336,7 +342,7 @@ func hasPrefix(name []byte, prefix string) bool {
 	for i := range len(prefix) {
 		c := name[i]
 		if 'A' <= c && c <= 'Z' {
-			c |= 0x20
+			c |= caseBit
 		}
 		if c != prefix[i] {
 			return false

@@ -14,22 +14,25 @@ func (v *Verifier) Mistake(method, target, key, host, timestamp, authorization s
 	if len(target) > maxGuessed {
 		return ""
 	}
-	tries := []string{authorization}
-	words := []string{""}
-	if _, behind, ok := strings.Cut(authorization, " "); ok { // HMAC …, Basic …
-		tries, words = append(tries, strings.TrimSpace(behind)), append(words, "a prefix before the signature")
+
+	signatures := []string{authorization}
+	mistakes := []string{""}
+	if _, after, ok := strings.Cut(authorization, " "); ok { // HMAC …, Basic …
+		signatures = append(signatures, strings.TrimSpace(after))
+		mistakes = append(mistakes, "a prefix before the signature")
 	}
-	for i, sent := range tries {
+
+	for i, sent := range signatures {
 		for _, r := range readings(target, key, host) {
 			if v.signed(method, []byte(r.text), []byte(timestamp), []byte(sent)) {
-				return listed(r.what, words[i])
+				return listed(r.what, mistakes[i])
 			}
 		}
 		// Don't combine target errors with timestamp or method errors.
 		for _, stamp := range timestamps(timestamp) {
 			for _, m := range methods(method) {
 				if v.signed(m.text, []byte(target), []byte(stamp.text), []byte(sent)) {
-					return listed(m.what, stamp.what, words[i])
+					return listed(m.what, stamp.what, mistakes[i])
 				}
 			}
 		}
@@ -44,8 +47,8 @@ const maxGuessed = 8 << 10
 type reading struct{ text, what string }
 
 // listed joins the non-empty descriptions.
-func listed(what ...string) string {
-	return strings.Join(slices.DeleteFunc(what, func(w string) bool { return w == "" }), ", ")
+func listed(mistakes ...string) string {
+	return strings.Join(slices.DeleteFunc(mistakes, func(w string) bool { return w == "" }), ", ")
 }
 
 func methods(method string) []reading {
@@ -57,12 +60,14 @@ var zeroSeconds = regexp.MustCompile(`(T\d\d:\d\d):00(\.0+)?([+\-Z])`)
 
 func timestamps(stamp string) []reading {
 	list := []reading{{stamp, ""}}
-	add := func(text, what string) {
+	add := func(text, mistake string) {
 		if text != stamp {
-			list = append(list, reading{text, what})
+			list = append(list, reading{text, mistake})
 		}
 	}
-	add(zeroSeconds.ReplaceAllString(stamp, "$1$3"), "the timestamp without its seconds, which Java's OffsetDateTime.toString() omits when they are :00")
+
+	add(zeroSeconds.ReplaceAllString(stamp, "$1$3"),
+		"the timestamp without its seconds, which Java's OffsetDateTime.toString() omits when they are :00")
 	add(strings.Replace(stamp, "+00:00", "Z", 1), "the timestamp with Z instead of +00:00")
 	if before, ok := strings.CutSuffix(stamp, "Z"); ok {
 		add(before+"+00:00", "the timestamp with +00:00 instead of Z")
@@ -76,14 +81,15 @@ func timestamps(stamp string) []reading {
 func readings(target, key, host string) []reading {
 	list := []reading{{target, ""}}
 	// Each step adds a changed copy of every variant so far.
-	step := func(what string, change func(string) string) {
+	step := func(mistake string, change func(string) string) {
 		for _, r := range slices.Clone(list) {
 			text := change(r.text)
-			if !slices.ContainsFunc(list, func(had reading) bool { return had.text == text }) {
-				list = append(list, reading{text, listed(r.what, what)})
+			if !slices.ContainsFunc(list, func(other reading) bool { return other.text == text }) {
+				list = append(list, reading{text, listed(r.what, mistake)})
 			}
 		}
 	}
+
 	step("the target without /"+key, func(s string) string {
 		rest, ok := strings.CutPrefix(s, "/"+key)
 		switch {
@@ -113,6 +119,7 @@ func readings(target, key, host string) []reading {
 		}
 		return path + "/"
 	})
+
 	if host != "" {
 		for _, prefix := range []string{"https://" + host, "http://" + host, host} {
 			for _, r := range slices.Clone(list) {

@@ -102,6 +102,7 @@ func (v *Verifier) Verify(method string, target, timestamp, authorization []byte
 	if v.clockSkew != 0 && (at.Before(now.Add(-v.clockSkew)) || at.After(now.Add(v.clockSkew))) {
 		return Expired
 	}
+
 	if len(authorization) == 0 {
 		return AuthorizationEmpty
 	}
@@ -117,12 +118,14 @@ func (v *Verifier) signed(method string, target, timestamp, authorization []byte
 	if !v.keyed || len(authorization) != encodedLen {
 		return false
 	}
+
 	s := v.states.Get().(*state)
 	defer v.states.Put(s)
 	n, err := strict.Decode(s.sent[:], authorization)
 	if err != nil {
 		return false
 	}
+
 	s.mac.Reset()
 	s.head = append(append(s.head[:0], method...), '\n')
 	s.mac.Write(s.head)
@@ -166,12 +169,18 @@ func ParseTimestamp(text []byte) (time.Time, bool) {
 		text[4] != '-' || text[7] != '-' || text[10] != 'T' || text[13] != ':' || text[16] != ':' {
 		return time.Time{}, false
 	}
-	year, month, day := number(text[:4]), number(text[5:7]), number(text[8:10])
-	hour, minute, second := number(text[11:13]), number(text[14:16]), number(text[17:19])
+
+	year := number(text[:4])
+	month := number(text[5:7])
+	day := number(text[8:10])
+	hour := number(text[11:13])
+	minute := number(text[14:16])
+	second := number(text[17:19])
 	if year < 0 || month < 1 || month > 12 || day < 1 || day > daysIn(month, year) ||
 		hour < 0 || hour > 23 || minute < 0 || minute > 59 || second < 0 || second > 59 {
 		return time.Time{}, false
 	}
+
 	nanos, zone, ok := fraction(text[len(form):])
 	if !ok {
 		return time.Time{}, false
@@ -180,6 +189,7 @@ func ParseTimestamp(text []byte) (time.Time, bool) {
 	if !ok {
 		return time.Time{}, false
 	}
+
 	local := time.Date(year, time.Month(month), day, hour, minute, second, nanos, time.UTC)
 	return local.Add(-time.Duration(minutes) * time.Minute), true
 }
@@ -230,6 +240,7 @@ func offset(zone []byte) (minutes int, ok bool) {
 	if len(zone) == 1 && zone[0] == 'Z' {
 		return 0, true
 	}
+
 	var hh, mm int
 	switch {
 	case len(zone) == len("+hhmm"):
@@ -239,6 +250,7 @@ func offset(zone []byte) (minutes int, ok bool) {
 	default:
 		return 0, false
 	}
+
 	minutes = 60*hh + mm
 	if hh < 0 || mm < 0 || mm > 59 || minutes > maxOffset {
 		return 0, false

@@ -77,7 +77,8 @@ const maxMethod = 32
 // one would open a tunnel and the other would reveal the headers that the gateway adds.
 func (r *Request) CheckExtension(h *Head, maxFields int) error {
 	isLower := func(c rune) bool { return 'a' <= c && c <= 'z' }
-	if m := h.Method; len(m) > maxMethod || bytes.ContainsFunc(m, isLower) || string(m) == "CONNECT" || string(m) == "TRACE" {
+	m := h.Method
+	if len(m) > maxMethod || bytes.ContainsFunc(m, isLower) || string(m) == "CONNECT" || string(m) == "TRACE" {
 		return apierror.UnknownMethod
 	}
 	r.Method = string(h.Method)
@@ -97,6 +98,7 @@ func (r *Request) check(h *Head, maxFields int, encodedSlashes bool) error {
 	if err := r.readTarget(h.Target, encodedSlashes); err != nil {
 		return err
 	}
+
 	if len(h.Fields) > maxFields {
 		return tooManyField
 	}
@@ -104,6 +106,7 @@ func (r *Request) check(h *Head, maxFields int, encodedSlashes bool) error {
 	if err != nil {
 		return err
 	}
+
 	if len(h.Authority) > 0 { // HTTP/2's :authority (RFC 9113 8.3.1)
 		if !IsHost(h.Authority) {
 			return badHost
@@ -135,9 +138,9 @@ func (r *Request) Hide(name []byte, why header.Traits) {
 }
 
 // HideAll hides every field that has one of the traits in the first argument.
-func (r *Request) HideAll(of, why header.Traits) {
-	r.Fields.MarkAll(of, why)
-	r.Announced.MarkAll(of, why)
+func (r *Request) HideAll(having, why header.Traits) {
+	r.Fields.MarkAll(having, why)
+	r.Announced.MarkAll(having, why)
 }
 
 // IsExtension reports whether a method is not one of the seven that Check accepts.
@@ -154,14 +157,16 @@ func method(b []byte) string {
 	return ""
 }
 
-func malformed(what string) *apierror.Sealed { return apierror.Malformed(what) }
+func malformed(detail string) *apierror.Sealed { return apierror.Malformed(detail) }
 
 var badMethod = malformed("the method is not a token")
 
 // Mount strips the prefix that identifies the API, given its length in Path and in Route. If nothing remains,
 // the path becomes "/".
 func (r *Request) Mount(path, route int) {
-	r.Mounted, r.Path, r.Route = r.Path[:path], r.Path[path:], r.Route[route:]
+	r.Mounted = r.Path[:path]
+	r.Path = r.Path[path:]
+	r.Route = r.Route[route:]
 	if r.Unescaped != nil {
 		r.Unescaped = r.Unescaped[min(route, len(r.Unescaped)):]
 	}
@@ -209,12 +214,14 @@ func (r *Request) Salvage(h *Head) {
 	if len(target) == 0 || target[0] != '/' {
 		return
 	}
+
 	r.Target = target
 	r.Path, _, _ = bytes.Cut(target, []byte{'?'})
 	r.Route = r.Path
 	if len(h.Authority) > 0 && IsHost(h.Authority) {
 		r.Host = h.Authority
 	}
+
 	kept := h.Fields[:0]
 	for _, f := range h.Fields {
 		if checkField(&f) != nil {
@@ -244,7 +251,8 @@ var (
 
 // readFields validates the headers and returns the union of their traits.
 func (r *Request) readFields(h *Head) (seen header.Traits, err error) {
-	r.Fields, r.Length = h.Fields, h.Length
+	r.Fields = h.Fields
+	r.Length = h.Length
 	for i := range r.Fields {
 		f := &r.Fields[i]
 		if err := checkField(f); err != nil {
@@ -261,6 +269,7 @@ func (r *Request) readFields(h *Head) (seen header.Traits, err error) {
 			return 0, err
 		}
 	}
+
 	r.Framed = r.Length != 0 || seen&header.ContentLength != 0
 	for _, f := range h.Announced {
 		if isName(f.Name) {
@@ -322,8 +331,8 @@ func (r *Request) note(f *header.Field) error {
 	return nil
 }
 
-func is(value []byte, what string) bool {
-	return len(value) == len(what) && bytes.EqualFold(value, []byte(what))
+func is(value []byte, want string) bool {
+	return len(value) == len(want) && bytes.EqualFold(value, []byte(want))
 }
 
 // IsHost reports whether b is a valid Host value, meaning a name or address with an optional port. It rejects

@@ -30,7 +30,10 @@ const EncodedSlash = "%2F"
 // readTarget parses the request target. The query is passed through untouched. The path selects the endpoint,
 // so it is rejected if two programs could interpret it differently.
 func (r *Request) readTarget(target []byte, encodedSlashes bool) error {
-	r.authority, r.port, r.Unescaped = nil, "", nil
+	r.authority = nil
+	r.port = ""
+	r.Unescaped = nil
+
 	if len(target) == 0 {
 		return notOrigin
 	}
@@ -40,11 +43,16 @@ func (r *Request) readTarget(target []byte, encodedSlashes bool) error {
 			return notOrigin
 		}
 	}
+
 	r.Asterisk = target[0] == '*'
 	if r.Asterisk {
-		r.Target, r.Path, r.Route, r.Query = target, root, root, nil
+		r.Target = target
+		r.Path = root
+		r.Route = root
+		r.Query = nil
 		return nil
 	}
+
 	r.Target = target
 	path, query := target, []byte(nil)
 	if i := bytes.IndexByte(target, '?'); i >= 0 {
@@ -57,10 +65,14 @@ func (r *Request) readTarget(target []byte, encodedSlashes bool) error {
 	if err != nil {
 		return err
 	}
-	r.Path, r.Route, r.Query = path, path, query
+
+	r.Path = path
+	r.Route = path
+	r.Query = query
 	if !encoded {
 		return nil
 	}
+
 	r.decoded = appendDecoded(r.decoded[:0], path)
 	r.Route = r.decoded
 	if err := checkDecoded(r.decoded); err != nil || !encodedSlashes {
@@ -74,6 +86,7 @@ func (r *Request) keepEncodedSlashes() error {
 	if bytes.Contains(r.decoded, []byte(EncodedSlash)) { // Route could not tell the two apart
 		return twoEncodings
 	}
+
 	end := len(r.decoded)
 	for i := 0; i < len(r.Path); i++ {
 		c, escaped := httpsyntax.Unhex(r.Path[i:])
@@ -88,7 +101,9 @@ func (r *Request) keepEncodedSlashes() error {
 		}
 		i += 2
 	}
-	r.Unescaped, r.Route = r.decoded[:end:end], r.decoded[end:]
+
+	r.Unescaped = r.decoded[:end:end]
+	r.Route = r.decoded[end:]
 	return nil
 }
 
@@ -107,6 +122,7 @@ func (r *Request) cutAuthority(target []byte) []byte {
 	default:
 		return nil
 	}
+
 	i := bytes.IndexAny(rest, "/?#")
 	if i < 0 {
 		r.authority = rest
@@ -118,6 +134,7 @@ func (r *Request) cutAuthority(target []byte) []byte {
 	if i == 0 {
 		return nil
 	}
+
 	r.authority = rest[:i]
 	if rest[i] == '/' {
 		return rest[i:]
@@ -175,16 +192,17 @@ func checkBytes(target []byte) error {
 // checkPath validates the decoded path and reports whether it contained any escapes. It decodes only once, so
 // %252f is the literal text %2f.
 func checkPath(path []byte, encodedSlashes bool) (encoded bool, err error) {
-	var s httpsyntax.Segment
+	var segment httpsyntax.Segment
 	for i := 0; i < len(path); i++ {
 		c := path[i]
 		if c == '/' {
-			if s.IsDots() {
+			if segment.IsDots() {
 				return false, dotSegment
 			}
-			s = httpsyntax.Segment{}
+			segment = httpsyntax.Segment{}
 			continue
 		}
+
 		if c == '%' {
 			var ok bool
 			if c, ok = httpsyntax.Unhex(path[i:]); !ok {
@@ -197,16 +215,17 @@ func checkPath(path []byte, encodedSlashes bool) (encoded bool, err error) {
 		case c < ' ' || c == 0x7f:
 			return false, control
 		case c != '/' && c != '\\':
-			s.Add(c)
+			segment.Add(c)
 		case c == '\\' || !encodedSlashes:
 			return false, ErrSlash
-		case s.IsDots():
+		case segment.IsDots():
 			return false, dotSegment
 		default:
-			s = httpsyntax.Segment{}
+			segment = httpsyntax.Segment{}
 		}
 	}
-	if s.IsDots() {
+
+	if segment.IsDots() {
 		return false, dotSegment
 	}
 	return encoded, nil
@@ -220,7 +239,7 @@ func checkDecoded(path []byte) error {
 		switch {
 		case r == utf8.RuneError && n == 1:
 			return notUTF8
-		case r >= 0x80 && r < 0xa0, r == 0x2028, r == 0x2029:
+		case r >= 0x80 && r < 0xa0, r == 0x2028, r == 0x2029: // C1 controls, and the line and paragraph separators
 			return control
 		}
 		i += n
@@ -251,9 +270,10 @@ func AppendHostName(dst, host []byte) []byte {
 		host = host[:i]
 	}
 	host = withoutDot(host)
-	if len(host) > MaxHostName || len(host) > 0 && host[0] == '[' {
+	if len(host) > MaxHostName || (len(host) > 0 && host[0] == '[') {
 		return dst
 	}
+
 	for _, c := range host {
 		if 'A' <= c && c <= 'Z' {
 			c += 'a' - 'A'

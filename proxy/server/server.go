@@ -47,7 +47,7 @@ type Downstream interface {
 	// responses.
 	Old() bool
 	// LimitBody sets the maximum length of the request body, in bytes.
-	LimitBody(most int64)
+	LimitBody(limit int64)
 	// ReadBody reads the request body into r. A short body is buffered, and a longer one streams through
 	// r.Coming. The memory that bodyBuffer holds is charged to the given account.
 	ReadBody(r *upstream.Request, account body.Account, bodyBuffer *BodyBuffer) error
@@ -56,9 +56,9 @@ type Downstream interface {
 	upstream.Interim
 	// Send takes ownership of the response and everything it refers to, and may return before the response is
 	// complete. It returns the body length in bytes, or 0 if the body is counted as it is sent.
-	Send(a *upstream.Response, how *Sending) (length int64)
+	Send(resp *upstream.Response, opts *Sending) (length int64)
 	// Record records the request's outcome. The record is completed when the response ends.
-	Record(a *telemetry.Outcome)
+	Record(outcome *telemetry.Outcome)
 }
 
 // StoppingLook is how often a request checks its connection while the server is stopping. If the server closes the

@@ -10,7 +10,10 @@ import (
 )
 
 // maxBackoffs limits the scopes that a target remembers, and maxSizes the request sizes in each, because clients can choose both.
-const maxBackoffs, maxSizes = 1024, 8
+const (
+	maxBackoffs = 1024
+	maxSizes    = 8
+)
 
 // backoffs records until when a target should get no requests of some kind, such as those for one model.
 type backoffs struct {
@@ -39,17 +42,21 @@ type Size struct {
 	Bytes, Output int64
 }
 
-// clearlySmaller reports whether s is less than half of other in one respect, by more than a trifle.
+// clearlySmaller reports whether s is less than half of other in one respect, by at least a margin.
 func (s Size) clearlySmaller(other Size) bool {
-	const trifle = 1024
-	return s.Bytes > 0 && 2*s.Bytes+trifle <= other.Bytes || 2*s.Output+trifle <= other.Output
+	const margin = 1024
+	smallerBody := s.Bytes > 0 && 2*s.Bytes+margin <= other.Bytes
+	smallerOutput := 2*s.Output+margin <= other.Output
+	return smallerBody || smallerOutput
 }
 
 // BackOff starts a backoff for a scope of the Group's only target. Like the target's health, it survives a deploy. If there
 // are too many backoffs, the one that ends first is forgotten.
 func (g *Group) BackOff(scope string, size Size, length time.Duration) {
-	b, now := &g.targets[0].backoffs, g.moment()
+	b := &g.targets[0].backoffs
+	now := g.moment()
 	until := now + monoTime(length)
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.scopes == nil {
@@ -62,6 +69,7 @@ func (g *Group) BackOff(scope string, size Size, length time.Duration) {
 	if len(b.scopes) <= maxBackoffs {
 		return
 	}
+
 	first := scope
 	for other, list := range b.scopes {
 		if list[0].until < b.scopes[first][0].until {
@@ -73,10 +81,12 @@ func (g *Group) BackOff(scope string, size Size, length time.Duration) {
 
 // Backoff returns how much longer a request of that size must stay away from a scope, or 0 if it may be sent.
 func (g *Group) Backoff(scope string, size Size) time.Duration {
-	b, now := &g.targets[0].backoffs, g.moment()
+	b := &g.targets[0].backoffs
+	now := g.moment()
 	if int64(now) >= b.latest.Load() {
 		return 0
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, running := range b.scopes[scope] {
@@ -91,11 +101,11 @@ func (g *Group) Backoff(scope string, size Size) time.Duration {
 // identifies who sent it.
 func (g *Group) Record(status int, err error, caller func() string) {
 	b := &g.targets[0].backoffs
-	failed, isOurs := err.(*Error)
 	switch {
-	case err != nil && (!isOurs || failed.local || failed.Reason != Broken && failed.Reason != Timeout):
-		// This error says nothing about the target.
-	case err != nil, status == http.StatusInternalServerError, status == http.StatusBadGateway, status == http.StatusGatewayTimeout:
+	case err != nil && !isTargetFault(err, Broken, Timeout):
+	// This error says nothing about the target.
+	case err != nil,
+		status == http.StatusInternalServerError, status == http.StatusBadGateway, status == http.StatusGatewayTimeout:
 		b.fail(caller(), g.moment())
 	case b.failures.Load() != 0:
 		b.failures.Store(0)
@@ -105,6 +115,7 @@ func (g *Group) Record(status int, err error, caller func() string) {
 func (b *backoffs) fail(caller string, now monoTime) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	switch b.failures.Add(1) {
 	case 1:
 		b.failed = b.failed[:0]
@@ -131,7 +142,9 @@ func (g *Group) Suspension(caller func() string) time.Duration {
 	if b.failures.Load() < rowOfFailures || !b.suspends(caller()) {
 		return 0
 	}
-	now, at := int64(g.moment()), b.probeAt.Load()
+
+	now := int64(g.moment())
+	at := b.probeAt.Load()
 	switch {
 	case now < at:
 		return time.Duration(at - now)

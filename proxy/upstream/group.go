@@ -51,9 +51,9 @@ type GroupConfig struct {
 
 // TargetObserver receives one target's events. Its methods must not block and are called concurrently.
 type TargetObserver interface {
-	// Called reports a request to the target. err is nil if it responded, and goesOn is true if the request
+	// Called reports a request to the target. err is nil if it responded, and triesAnother is true if the request
 	// fails over to another target.
-	Called(err error, goesOn bool)
+	Called(err error, triesAnother bool)
 	// Changed reports that the target has left or rejoined the rotation.
 	Changed(Change)
 	// FailedOver reports a call of Group.FailedOver.
@@ -101,10 +101,14 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 	if n := len(cfg.Targets); n == 0 || n > MaxTargets {
 		return nil, fmt.Errorf("%d targets: there must be 1 to %d", n, MaxTargets)
 	}
+
 	g := &Group{
 		single:  len(cfg.Targets) == 1 && cfg.Check == nil,
-		balance: cfg.Balance, check: cfg.Check, server: cfg.Server,
-		now: cfg.Server.Clock, random: cfg.Random,
+		balance: cfg.Balance,
+		check:   cfg.Check,
+		server:  cfg.Server,
+		now:     cfg.Server.Clock,
+		random:  cfg.Random,
 	}
 	if g.now == nil {
 		g.now = time.Now
@@ -112,24 +116,34 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 	if g.random == nil {
 		g.random = rand.Uint64N
 	}
+
 	ports := map[string]int{}
 	for i, tc := range cfg.Targets {
 		s, err := New(tc.URL, cfg.Server)
 		if err != nil {
 			return nil, err
 		}
-		t := &target{server: s, url: s.scheme() + "://" + s.host + s.base, name: tc.Name, index: i, weight: int64(tc.Weight), health: &health{}}
+		t := &target{
+			server: s,
+			url:    s.scheme() + "://" + s.host + s.base,
+			name:   tc.Name,
+			index:  i,
+			weight: int64(tc.Weight),
+			health: &health{},
+		}
 		t.seed = HashOf([]byte(t.url))
 		t.label = net.JoinHostPort(s.resolver.host, strconv.Itoa(s.port))
 		ports[t.label]++
 		g.targets = append(g.targets, t)
 	}
+
 	for _, t := range g.targets {
 		if t.name != "" {
 			if g.addresses == nil {
 				g.addresses = map[string]string{}
 			}
-			g.addresses[t.name], t.label = t.label, t.name
+			g.addresses[t.name] = t.label
+			t.label = t.name
 		} else if ports[t.label] > 1 { // they differ only in their paths
 			t.label = t.url
 		}
@@ -147,11 +161,11 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 // requests still in flight on the old Group also count in the new one.
 func (g *Group) inherit(t *target, former []*Group) {
 	for _, group := range former {
-		for _, had := range group.targets {
-			if had.url != t.url || had.name != t.name {
+		for _, old := range group.targets {
+			if old.url != t.url || old.name != t.name {
 				continue
 			}
-			t.health = had.health
+			t.health = old.health
 			if group.check == nil {
 				t.failing.Store(false) // discard a stale check result
 			}
@@ -174,64 +188,73 @@ var errNoTarget = errors.New("no target is available: each is failing its health
 // their health check. It also skips targets that recently refused a connection, unless this request has already
 // had a connection refused or there is no other target. If every target is skipped, the error's Reason is
 // NoTarget.
-func (g *Group) Do(req *Request, a *Response, key uint64) (retried bool, err error) {
+func (g *Group) Do(req *Request, resp *Response, key uint64) (retried bool, err error) {
 	if g.single {
 		t := g.targets[0]
-		retried, err = t.server.Do(req, a)
-		a.Target, a.from = t.label, t.server
-		g.note(t, a.Status, err)
+		retried, err = t.server.Do(req, resp)
+		resp.Target = t.label
+		resp.from = t.server
+		g.note(t, resp.Status, err)
 		t.observer.Called(err, false)
 		return retried, err
 	}
-	a.Target = ""
-	deadline, streams := req.deadline(&g.server), req.Coming != nil
+
+	resp.Target = ""
+	deadline := req.deadline(&g.server)
+	streams := req.Coming != nil
 	for tried := uint64(0); ; {
 		t := g.choose(key, tried, req.Avoid, g.moment())
 		if t == nil {
 			if tried == 0 {
-				a.Make(0, nil)
+				resp.Make(0, nil)
 				err = &Error{Reason: NoTarget, Err: errNoTarget, Unsent: true}
 			}
 			return retried, err
 		}
+
 		hasTime := tried == 0 || time.Until(deadline) >= g.server.ConnectTimeout
-		var again bool
-		again, err = t.do(req, a, deadline, !retried)
-		retried = retried || again
-		a.Target, a.from = t.label, t.server
-		g.judge(t, a.Status, err, hasTime)
+		var retriedHere bool
+		retriedHere, err = t.do(req, resp, deadline, !retried)
+		retried = retried || retriedHere
+		resp.Target = t.label
+		resp.from = t.server
+		g.judge(t, resp.Status, err, hasTime)
+
 		tried |= 1 << t.index
 		req.Avoid |= 1 << t.index
 		failed, ok := err.(*Error)
 		hasBody := !streams || req.Coming != nil // a streamed body may be partly consumed
-		goesOn := ok && failed.Unsent && hasBody && bits.OnesCount64(tried) < len(g.targets) && time.Now().Before(deadline)
-		t.observer.Called(err, goesOn)
-		if !goesOn {
+		canResend := ok && failed.Unsent && hasBody
+		triesAnother := canResend && bits.OnesCount64(tried) < len(g.targets) && time.Now().Before(deadline)
+		t.observer.Called(err, triesAnother)
+		if !triesAnother {
 			return retried, err
 		}
 	}
 }
 
 // do wraps Server.do, counting the request as in flight until its response ends.
-func (t *target) do(req *Request, a *Response, deadline time.Time, again bool) (retried bool, err error) {
+func (t *target) do(req *Request, resp *Response, deadline time.Time, mayRetry bool) (retried bool, err error) {
 	t.inFlight.Add(1)
 	defer func() { // even after a panic
 		switch {
-		case a.Coming != nil:
-			a.Coming.load = &t.inFlight
-		case a.Switched != nil:
-			a.Switched.load = &t.inFlight
+		case resp.Coming != nil:
+			resp.Coming.load = &t.inFlight
+		case resp.Switched != nil:
+			resp.Switched.load = &t.inFlight
 		default:
 			t.inFlight.Add(-1)
 		}
 	}()
-	return t.server.do(req, a, deadline, again)
+	return t.server.do(req, resp, deadline, mayRetry)
 }
 
 // Below is Server.Below for a Group. An absolute location may refer to any target, whereas a bare path refers
 // to the one that responded.
-func (g *Group) Below(a *Response, location, asHost []byte) (rest []byte, ok bool) {
-	if rest, ok = a.from.Below(location, asHost); ok || bytes.HasPrefix(location, slash) && !bytes.HasPrefix(location, doubleSlash) {
+func (g *Group) Below(resp *Response, location, asHost []byte) (rest []byte, ok bool) {
+	rest, ok = resp.from.Below(location, asHost)
+	isBarePath := bytes.HasPrefix(location, slash) && !bytes.HasPrefix(location, doubleSlash)
+	if ok || isBarePath {
 		return rest, ok
 	}
 	for _, t := range g.targets {
@@ -313,26 +336,32 @@ func (g *Group) choose(key, tried, avoid uint64, now monoTime) *target {
 	return g.oneOf(key, tried, tried != 0, now)
 }
 
-// oneOf chooses among the targets that are not in the skip mask. The met argument is true if this request has
+// oneOf chooses among the targets that are not in the skip mask. wasRefused is true if this request has
 // already had a connection refused. In that case, targets that recently refused other requests are eligible
 // too.
-func (g *Group) oneOf(key, skip uint64, met bool, now monoTime) *target {
+func (g *Group) oneOf(key, skip uint64, wasRefused bool, now monoTime) *target {
+	lastTier := ejected
+	if wasRefused {
+		lastTier = refusing
+	}
+
 	for round := 0; round <= len(g.targets); round++ {
-		var of shares
+		var weights shares
 		total := int64(0)
 		for tier := settled; total == 0; tier++ {
-			if tier > ejected && (tier > refusing || !met) {
+			if tier > lastTier {
 				return nil
 			}
 			for i, t := range g.targets {
 				if skip&(1<<i) == 0 {
-					of[i] = g.share(t, tier, now)
-					total += of[i]
+					weights[i] = g.share(t, tier, now)
+					total += weights[i]
 				}
 			}
 		}
-		t := g.one(&of, total, key)
-		if met || len(g.targets) == 1 || t.claim(now) {
+
+		t := g.one(&weights, total, key)
+		if wasRefused || len(g.targets) == 1 || t.claim(now) {
 			return t
 		}
 		skip |= 1 << t.index // another request is probing this target
@@ -354,22 +383,23 @@ func (g *Group) share(t *target, tier tier, now monoTime) int64 {
 	return t.weight * g.returning(t, now)
 }
 
-func (g *Group) one(of *shares, total int64, key uint64) *target {
+func (g *Group) one(weights *shares, total int64, key uint64) *target {
 	switch g.balance {
 	case RoundRobin:
-		return g.next(of, total)
+		return g.next(weights, total)
 	case HashBy:
-		return g.hashed(of, key)
+		return g.hashed(weights, key)
 	}
-	first := g.drawn(of, total, -1)
-	if total == of[first.index] {
+
+	first := g.drawn(weights, total, -1)
+	if total == weights[first.index] {
 		return first
 	}
-	second := g.drawn(of, total-of[first.index], first.index)
+	second := g.drawn(weights, total-weights[first.index], first.index)
 	// Add half a request to the second target's load. Ties then go to the first, so that the weights alone
 	// decide.
-	a, b := first.inFlight.Load(), second.inFlight.Load()
-	if 2*a*of[second.index] > (2*b+1)*of[first.index] {
+	firstLoad, secondLoad := first.inFlight.Load(), second.inFlight.Load()
+	if 2*firstLoad*weights[second.index] > (2*secondLoad+1)*weights[first.index] {
 		return second
 	}
 	return first
@@ -377,14 +407,14 @@ func (g *Group) one(of *shares, total int64, key uint64) *target {
 
 // drawn picks a random target in proportion to the shares. The without argument is the index of a target to
 // exclude, or -1 for none.
-func (g *Group) drawn(of *shares, total int64, without int) (last *target) {
+func (g *Group) drawn(weights *shares, total int64, without int) (last *target) {
 	n := int64(g.random(uint64(total)))
 	for i, t := range g.targets {
-		if of[i] == 0 || i == without {
+		if weights[i] == 0 || i == without {
 			continue
 		}
 		last = t
-		n -= of[i]
+		n -= weights[i]
 		if n < 0 {
 			break
 		}
@@ -393,14 +423,14 @@ func (g *Group) drawn(of *shares, total int64, without int) (last *target) {
 }
 
 // next chooses the target for RoundRobin.
-func (g *Group) next(of *shares, total int64) (best *target) {
+func (g *Group) next(weights *shares, total int64) (best *target) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for i, t := range g.targets {
-		if of[i] == 0 {
+		if weights[i] == 0 {
 			continue
 		}
-		t.current += of[i]
+		t.current += weights[i]
 		if best == nil || t.current > best.current {
 			best = t
 		}
@@ -411,14 +441,14 @@ func (g *Group) next(of *shares, total int64) (best *target) {
 
 // hashed returns the target with the highest score. To compute a score, it hashes the key with the target, maps
 // the hash to an exponential distribution, and divides the target's share by the result.
-func (g *Group) hashed(of *shares, key uint64) (best *target) {
+func (g *Group) hashed(weights *shares, key uint64) (best *target) {
 	highest := 0.0
 	for i, t := range g.targets {
-		if of[i] == 0 {
+		if weights[i] == 0 {
 			continue
 		}
 		u := (float64(mix(key^t.seed)>>11) + .5) / (1 << 53) // between 0 and 1, both excluded
-		if score := float64(of[i]) / -math.Log(u); best == nil || score > highest {
+		if score := float64(weights[i]) / -math.Log(u); best == nil || score > highest {
 			best, highest = t, score
 		}
 	}
@@ -427,9 +457,10 @@ func (g *Group) hashed(of *shares, key uint64) (best *target) {
 
 // HashOf returns the HashBy key for b. It is based on FNV-1a and is the same on all nodes.
 func HashOf(b []byte) uint64 {
-	h := uint64(14695981039346656037)
+	const offsetBasis, prime = 14695981039346656037, 1099511628211
+	h := uint64(offsetBasis)
 	for _, c := range b {
-		h = (h ^ uint64(c)) * 1099511628211
+		h = (h ^ uint64(c)) * prime
 	}
 	return mix(h)
 }
@@ -459,25 +490,26 @@ type Plan struct {
 func (g *Group) Plan(path, query []byte, key uint64) []Plan {
 	now := g.moment()
 	list := make([]Plan, len(g.targets))
-	var of shares
-	open := uint64(0)
-	for tier := settled; open == 0 && tier <= ejected; tier++ {
+	var weights shares
+	eligible := uint64(0)
+	for tier := settled; eligible == 0 && tier <= ejected; tier++ {
 		for i, t := range g.targets {
-			of[i] = g.share(t, tier, now)
-			if of[i] > 0 {
-				open |= 1 << i
+			weights[i] = g.share(t, tier, now)
+			if weights[i] > 0 {
+				eligible |= 1 << i
 			}
 		}
 	}
+
 	for i, t := range g.targets {
 		list[i] = Plan{URL: t.server.URL(path, query), Host: t.server.Host(), Weight: int(t.weight)}
-		if g.single || open&(1<<i) != 0 {
+		if g.single || eligible&(1<<i) != 0 {
 			continue
 		}
 		list[i].Out = g.out(t, now)
 	}
-	if g.balance == HashBy && bits.OnesCount64(open) > 0 {
-		list[g.hashed(&of, key).index].Due = true
+	if g.balance == HashBy && bits.OnesCount64(eligible) > 0 {
+		list[g.hashed(&weights, key).index].Due = true
 	}
 	return list
 }

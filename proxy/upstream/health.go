@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,7 +27,11 @@ const (
 	rowOfFailures = 5
 	// The ejection time starts at firstEjection and doubles up to longestEjection. It resets once the last
 	// ejection ended more than forgetAfter ago.
-	firstEjection, longestEjection, forgetAfter = 10 * time.Second, 5 * time.Minute, 5 * time.Minute
+	firstEjection   = 10 * time.Second
+	longestEjection = 5 * time.Minute
+	forgetAfter     = 5 * time.Minute
+	// maxDoublings is how often firstEjection must double to exceed longestEjection.
+	maxDoublings = 5
 	// slowReturn is the slow start period, during which a returning target ramps up from a tenth of its share.
 	slowReturn = 10 * time.Second
 	// holdOff is how long a target is skipped after refusing a connection. One request then probes it.
@@ -98,9 +103,9 @@ type Change struct {
 // judge updates a target's health after a request. hasTime is false if the request had too little time left to
 // connect, in which case a timeout is not the target's fault.
 func (g *Group) judge(t *target, status int, err error, hasTime bool) {
-	failed, isOurs := err.(*Error) // errors.As would allocate
+	failed, isUpstream := err.(*Error) // errors.As would allocate
 	switch {
-	case err == nil && (status == 502 || status == 503 || status == 504):
+	case err == nil && isFailureStatus(status):
 		t.reached()
 		g.failed(t, fmt.Errorf("status %d", status), false)
 	case err == nil:
@@ -108,19 +113,33 @@ func (g *Group) judge(t *target, status int, err error, hasTime bool) {
 		if t.row.Load() != 0 {
 			t.row.Store(0)
 		}
-	case !isOurs:
+	case !isUpstream:
 		t.reached() // the request itself failed
 	case failed.local:
-	case failed.Unsent && (failed.Reason == Connect || failed.Reason == Timeout && hasTime):
-		t.refused.Store(int64(g.moment()) + int64(holdOff))
-		g.failed(t, err, true)
-	case failed.Unsent: // all connections were in use, or the time was too short
+	case failed.Unsent:
+		// Otherwise all connections were in use, or the time was too short.
+		couldNotConnect := failed.Reason == Connect || (failed.Reason == Timeout && hasTime)
+		if couldNotConnect {
+			t.refused.Store(int64(g.moment()) + int64(holdOff))
+			g.failed(t, err, true)
+		}
 	default:
 		t.reached()
 		if failed.Reason == Broken || failed.Reason == Timeout {
 			g.failed(t, err, false)
 		}
 	}
+}
+
+// isFailureStatus reports whether a response counts against its target's health.
+func isFailureStatus(status int) bool {
+	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
+}
+
+// isTargetFault reports whether err has one of the given reasons, and was caused by neither the gateway nor the client.
+func isTargetFault(err error, reasons ...Reason) bool {
+	failed, ok := err.(*Error) // errors.As would allocate
+	return ok && !failed.local && slices.Contains(reasons, failed.Reason)
 }
 
 // fails reports whether a target is failing its health check, if the Group has one.
@@ -160,6 +179,7 @@ func (g *Group) failed(t *target, cause error, refused bool) {
 func (g *Group) eject(t *target, refused bool) (length time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	now := g.moment()
 	out := 1
 	for _, other := range g.targets {
@@ -174,15 +194,17 @@ func (g *Group) eject(t *target, refused bool) (length time.Duration) {
 	if 2*out > len(g.targets) {
 		return 0
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if from := t.from.Load(); int64(now)-from > int64(forgetAfter) {
 		t.ejections = 0
 	}
 	length = longestEjection
-	if t.ejections < 5 {
+	if t.ejections < maxDoublings {
 		length = min(length, firstEjection<<t.ejections)
 	}
+
 	t.ejections++
 	t.refusals = refused
 	t.from.Store(int64(now) + int64(length))
@@ -191,7 +213,7 @@ func (g *Group) eject(t *target, refused bool) (length time.Duration) {
 }
 
 // returning returns the percentage of its normal share that a target currently gets, from 0 to 100 (the
-// constant whole).
+// constant fullShare).
 func (g *Group) returning(t *target, now monoTime) int64 {
 	from := t.from.Load()
 	if from == 0 {
@@ -201,6 +223,7 @@ func (g *Group) returning(t *target, now monoTime) int64 {
 	if since < 0 {
 		return 0
 	}
+
 	if t.away.Load() && t.away.CompareAndSwap(true, false) {
 		t.observer.Changed(Change{Event: Returned})
 	}
@@ -216,6 +239,7 @@ func (g *Group) checked(t *target, err error, failed int) int {
 	if outOfResources(err) {
 		return failed
 	}
+
 	if err != nil {
 		if failed == 0 {
 			t.failsSince.Store(int64(g.moment()))
@@ -226,6 +250,7 @@ func (g *Group) checked(t *target, err error, failed int) int {
 		}
 		return failed
 	}
+
 	t.reached()
 	if g.passes(t) {
 		t.observer.Changed(Change{Event: Passing})
@@ -237,12 +262,15 @@ func (g *Group) checked(t *target, err error, failed int) int {
 func (g *Group) passes(t *target) (failed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now, from := int64(g.moment()), t.from.Load()
+
+	now := int64(g.moment())
+	from := t.from.Load()
 	if t.refusals && now < from { // the check has shown that connections work
 		from = now
 		t.from.Store(from)
 		t.row.Store(0)
 	}
+
 	failed = t.failing.Load()
 	if failed {
 		t.from.Store(max(now, from))
@@ -261,46 +289,46 @@ func (g *Group) out(t *target, now monoTime) string {
 	case t.refuses(now):
 		return "has just refused a connection"
 	case left > 0:
-		return fmt.Sprintf("is ejected for another %v, after %d consecutive failures", time.Duration(left).Round(time.Second), rowOfFailures)
+		return fmt.Sprintf("is ejected for another %v, after %d consecutive failures",
+			time.Duration(left).Round(time.Second), rowOfFailures)
 	}
 	return ""
 }
 
-// Healthy calls the tell function with each target's label and whether that target is in the rotation.
-func (g *Group) Healthy(tell func(label string, healthy bool)) {
+// Healthy calls report with each target's label and whether that target is in the rotation.
+func (g *Group) Healthy(report func(label string, healthy bool)) {
 	now := int64(g.moment())
 	for _, t := range g.targets {
-		tell(t.label, !g.fails(t) && now >= t.from.Load())
+		report(t.label, !g.fails(t) && now >= t.from.Load())
 	}
 }
 
 // recordFailure counts a failure and returns the number of consecutive failures.
 func (g *Group) recordFailure(t *target) int32 {
-	row := t.row.Add(1)
-	if row == 1 {
+	failures := t.row.Add(1)
+	if failures == 1 {
 		t.lost.Store(int64(g.moment()))
 	}
-	return row
+	return failures
 }
 
 // note records the result of a request to a Group's only target. Since there is no other target to fail over
 // to, the result only affects what Down reports.
 func (g *Group) note(t *target, status int, err error) {
-	failed, isOurs := err.(*Error) // errors.As would allocate
 	switch {
-	case err != nil && (!isOurs || failed.local || failed.Reason != Connect && failed.Reason != Broken && failed.Reason != Timeout):
-		// This error says nothing about the target.
-	case err != nil, status == 502, status == 503, status == 504:
+	case err != nil && !isTargetFault(err, Connect, Broken, Timeout):
+	// This error says nothing about the target.
+	case err != nil, isFailureStatus(status):
 		g.recordFailure(t)
 	case t.row.Load() != 0:
 		t.row.Store(0)
 	}
 }
 
-// Down calls the tell function for each target that is down, passing the time it went down. A target is down if
+// Down calls report for each target that is down, passing the time it went down. A target is down if
 // it is failing its health check, or if at least rowOfFailures consecutive requests have failed. It stays down
 // until a request or check shows otherwise. Targets with weight 0 are ignored.
-func (g *Group) Down(tell func(label string, since time.Time)) {
+func (g *Group) Down(report func(label string, since time.Time)) {
 	now := g.now()
 	for _, t := range g.targets {
 		since := monoTime(0)
@@ -314,7 +342,7 @@ func (g *Group) Down(tell func(label string, since time.Time)) {
 		default:
 			continue
 		}
-		tell(t.label, now.Add(-time.Duration(g.moment()-since)))
+		report(t.label, now.Add(-time.Duration(g.moment()-since)))
 	}
 }
 
@@ -363,11 +391,12 @@ func (g *Group) Stop() {
 }
 
 func (g *Group) watch(ctx context.Context, t *target, slots chan struct{}) {
-	ask := t.server.checker()
+	runCheck := t.server.checker()
 	failed := 0
 	// A random initial delay spreads out the checks of different APIs.
 	timer := time.NewTimer(rand.N(min(g.check.Interval, recheckAfter)))
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-timer.C:
@@ -379,17 +408,19 @@ func (g *Group) watch(ctx context.Context, t *target, slots chan struct{}) {
 		case <-ctx.Done():
 			return
 		}
-		err := ask(ctx, g.check)
+
+		err := runCheck(ctx, g.check)
 		<-slots
 		if ctx.Err() != nil {
 			return
 		}
+
 		failed = g.checked(t, err, failed)
-		pause := g.check.Interval
+		interval := g.check.Interval
 		if failed > 0 && failed < checksToFail {
-			pause = min(pause, recheckAfter)
+			interval = min(interval, recheckAfter)
 		}
-		timer.Reset(pause - pause/10 + rand.N(pause/5))
+		timer.Reset(interval - interval/10 + rand.N(interval/5))
 	}
 }
 
@@ -403,9 +434,12 @@ func (s *Server) checker() func(context.Context, *Check) error {
 		}
 		return c.Conn, nil
 	}
+
 	transport := &http.Transport{
-		DialContext: dial, DialTLSContext: dial, // same addresses and TLS settings as requests
-		DisableKeepAlives: true, DisableCompression: true,
+		DialContext:            dial,
+		DialTLSContext:         dial, // same addresses and TLS settings as requests
+		DisableKeepAlives:      true,
+		DisableCompression:     true,
 		MaxResponseHeaderBytes: int64(s.cfg.MaxHeader),
 	}
 	if s.cfg.Protocol == HTTP2 {
@@ -413,10 +447,12 @@ func (s *Server) checker() func(context.Context, *Check) error {
 		transport.Protocols.SetHTTP2(s.tls != nil)
 		transport.Protocols.SetUnencryptedHTTP2(s.tls == nil)
 	}
+
 	origin := "http://" + s.host
 	if s.tls != nil {
 		origin = "https://" + s.host
 	}
+
 	return func(ctx context.Context, check *Check) error {
 		ctx, cancel := context.WithTimeout(ctx, check.Timeout)
 		defer cancel()
@@ -426,11 +462,13 @@ func (s *Server) checker() func(context.Context, *Check) error {
 		}
 		req.Host = s.hostHeader
 		req.Header.Set("User-Agent", "tollgate-check")
+
 		resp, err := transport.RoundTrip(req) // RoundTrip follows no redirects
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
+
 		if check.GRPC {
 			return readHealth(resp)
 		}
@@ -460,6 +498,7 @@ func askHealth(ctx context.Context, origin, service string) (*http.Request, erro
 	if err != nil {
 		return nil, err
 	}
+
 	framed := append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message))), message...)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, origin+"/grpc.health.v1.Health/Check", bytes.NewReader(framed))
 	if err == nil {
@@ -475,6 +514,7 @@ func readHealth(resp *http.Response) error {
 	if err != nil {
 		return err
 	}
+
 	status, message := resp.Trailer.Get("Grpc-Status"), resp.Trailer.Get("Grpc-Message")
 	if status == "" { // a response without a message has the status in its header
 		status, message = resp.Header.Get("Grpc-Status"), resp.Header.Get("Grpc-Message")
@@ -482,6 +522,7 @@ func readHealth(resp *http.Response) error {
 	if resp.StatusCode != http.StatusOK || status != "0" {
 		return fmt.Errorf("the health service returned HTTP %d, grpc-status %q %s", resp.StatusCode, status, message)
 	}
+
 	var health grpc_health_v1.HealthCheckResponse
 	if len(body) < messageHead || body[0] != 0 {
 		return errors.New("the health service returned no message")

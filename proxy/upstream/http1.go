@@ -23,88 +23,103 @@ type http1Transport struct {
 
 func newHTTP1Transport(s *Server) *http1Transport {
 	return &http1Transport{
-		server: s, readers: readers{size: s.cfg.MaxHeader}, switched: make(semaphore, s.cfg.MaxConns),
+		server:   s,
+		readers:  readers{size: s.cfg.MaxHeader},
+		switched: make(semaphore, s.cfg.MaxConns),
 		pool: pool{
-			dial: s.dial, fits: func(c *backendConn) bool { return s.resolver.has(c.addr) },
-			max: s.cfg.MaxConns, wait: s.cfg.ConnWait, idleTime: s.cfg.IdleTimeout, maxTime: s.cfg.MaxConnAge,
+			dial:     s.dial,
+			fits:     func(c *backendConn) bool { return s.resolver.has(c.addr) },
+			max:      s.cfg.MaxConns,
+			wait:     s.cfg.ConnWait,
+			idleTime: s.cfg.IdleTimeout,
+			maxTime:  s.cfg.MaxConnAge,
 		},
 	}
 }
 
-func (w *http1Transport) closeIdle() { w.pool.closeIdle() }
-func (w *http1Transport) conns() int { return w.pool.conns() }
+func (t *http1Transport) closeIdle() { t.pool.closeIdle() }
+func (t *http1Transport) conns() int { return t.pool.conns() }
 
 // do implements transport.
-func (w *http1Transport) do(req *Request, a *Response, by time.Time) (bodyReader, delivery, error) {
-	req.head = req.appendHead(req.head[:0], w.server.hostHeader, w.server.prefix(req.Path))
+func (t *http1Transport) do(req *Request, resp *Response, deadline time.Time) (bodyReader, delivery, error) {
+	req.head = req.appendHead(req.head[:0], t.server.hostHeader, t.server.prefix(req.Path))
 	for {
-		c, err := w.acquire(req, by)
+		c, err := t.acquire(req, deadline)
 		if err != nil {
-			return nil, uncertain, w.server.unsent(err, Connect)
+			return nil, uncertain, t.server.unsent(err, Connect)
 		}
-		r, what, err := w.ask(c, req, a, by)
+
+		body, delivered, err := t.ask(c, req, resp, deadline)
 		switch {
 		case err == errSpoiled: // try another connection
 			continue
-		case what == idleClosed: // the other connections have been idle even longer
-			w.pool.closeIdle()
+		case delivered == idleClosed: // the other connections have been idle even longer
+			t.pool.closeIdle()
 		}
-		if r == nil { // a nil *http1Body in an interface is not nil
-			return nil, what, err
+		if body == nil { // a nil *http1Body in an interface is not nil
+			return nil, delivered, err
 		}
-		return r, what, err
+		return body, delivered, err
 	}
 }
 
 // acquire returns a connection for a request.
-func (w *http1Transport) acquire(req *Request, deadline time.Time) (*backendConn, error) {
+func (t *http1Transport) acquire(req *Request, deadline time.Time) (*backendConn, error) {
 	if len(req.Upgrade) > 0 {
-		return w.ownConn(deadline)
+		return t.ownConn(deadline)
 	}
-	return w.pool.acquire(deadline)
+	return t.pool.acquire(deadline)
 }
 
 // ask sends a request on a connection and reads the response head.
-func (w *http1Transport) ask(c *backendConn, req *Request, a *Response, deadline time.Time) (_ *http1Body, what delivery, err error) {
-	kept := c.used
-	r := http1Bodies.Get().(*http1Body)
-	r.transport, r.conn, r.buf = w, c, w.readers.get(c)
-	open := true
+func (t *http1Transport) ask(
+	c *backendConn, req *Request, resp *Response, deadline time.Time,
+) (_ *http1Body, delivered delivery, err error) {
+	reused := c.used
+	body := http1Bodies.Get().(*http1Body)
+	body.transport = t
+	body.conn = c
+	body.buf = t.readers.get(c)
+	mustClose := true
 	defer func() { // even after a panic
-		if open {
-			r.close()
+		if mustClose {
+			body.close()
 		}
 	}()
+
 	if !req.BackendSession.enter(c) {
 		return nil, uncertain, ErrCut
 	}
-	r.session, r.hasBody = req.BackendSession, req.Coming != nil || len(req.Body) > 0
-	c.longestPause = w.server.cfg.longestPoll()
+	body.session = req.BackendSession
+	body.hasBody = req.Coming != nil || len(req.Body) > 0
+	c.longestPause = t.server.cfg.longestPoll()
 	if err := c.start(req.Client, deadline); err != nil {
-		if kept {
-			what = idleClosed
+		if reused {
+			delivered = idleClosed
 		}
-		return nil, what, w.server.fail(err, Broken)
+		return nil, delivered, t.server.fail(err, Broken)
 	}
-	responded, err := w.exchange(r, req, a, deadline)
+
+	responded, err := t.exchange(body, req, resp, deadline)
 	switch {
-	case kept && errors.Is(err, errSpoiled):
+	case reused && errors.Is(err, errSpoiled):
 		return nil, uncertain, errSpoiled
 	case err != nil:
-		if cut := r.upload.cut(); cut != nil {
-			return nil, uncertain, cut
+		if uploadErr := body.upload.cut(); uploadErr != nil {
+			return nil, uncertain, uploadErr
 		}
-		if err = w.server.broken(err); kept && !responded && reasonOf(err) == Broken {
-			what = idleClosed
+		err = t.server.broken(err)
+		if reused && !responded && reasonOf(err) == Broken {
+			delivered = idleClosed
 		}
-		return nil, what, err
+		return nil, delivered, err
 	}
-	open = a.Switched == nil
-	if !open {
+
+	mustClose = false
+	if resp.Switched != nil { // the Tunnel has taken the connection
 		return nil, uncertain, nil
 	}
-	open = false
-	return r, uncertain, nil
+	return body, uncertain, nil
 }
 
 func reasonOf(err error) Reason {
@@ -115,71 +130,77 @@ func reasonOf(err error) Reason {
 }
 
 // exchange writes the request and reads the response head. responded is true if any part of a response arrived.
-func (w *http1Transport) exchange(r *http1Body, req *Request, a *Response, deadline time.Time) (responded bool, err error) {
+func (t *http1Transport) exchange(body *http1Body, req *Request, resp *Response, deadline time.Time) (responded bool, err error) {
 	var sendErr error
 	switch whole := req.inOnePiece(); {
-	case whole != nil && r.conn.later(whole): // Peek sends the request
-	case r.conn.used && !r.conn.silent():
+	case whole != nil && body.conn.later(whole): // Peek sends the request
+	case body.conn.used && !body.conn.silent():
 		return false, errSpoiled
 	case req.Coming != nil:
 		var end time.Time
 		if req.Timeout > 0 {
 			end = deadline
 		}
-		if err := r.conn.SetDeadline(r.conn.wake(time.Now(), end, minPollInterval)); err != nil {
+		if err := body.conn.SetDeadline(body.conn.wake(time.Now(), end, minPollInterval)); err != nil {
 			return false, err
 		}
-		r.upload = w.server.begin(r.conn, req, deadline)
-		r.conn.upload = r.upload
+		body.upload = t.server.begin(body.conn, req, deadline)
+		body.conn.upload = body.upload
 	default:
 		// The deadline that backendConn.start set only lasts until the first disconnect check.
-		if err := r.conn.SetWriteDeadline(r.conn.by); err != nil {
+		if err := body.conn.SetWriteDeadline(body.conn.by); err != nil {
 			return false, err
 		}
-		sendErr = req.writeTo(r.conn)
+		sendErr = req.writeTo(body.conn)
 	}
+
 	// A backend may reject a large body partway through and close the connection, so there can be a response
 	// even if sending failed.
-	if _, err := r.buf.Peek(1); err != nil {
-		if r.upload != nil {
-			r.upload.stop()
-			sendErr = r.upload.sendErr
+	if _, err := body.buf.Peek(1); err != nil {
+		if body.upload != nil {
+			body.upload.stop()
+			sendErr = body.upload.sendErr
 		}
 		if sendErr != nil && err != ErrLeft {
 			err = sendErr
 		}
 		return false, err
 	}
-	if r.upload != nil {
-		if err := r.upload.responseBegun(); err != nil {
+
+	if body.upload != nil {
+		if err := body.upload.responseBegun(); err != nil {
 			return true, err
 		}
 	}
-	if err := receiveHead(r.buf, req, a); err != nil {
+	if err := receiveHead(body.buf, req, resp); err != nil {
 		return true, err
 	}
-	h := &a.head
-	r.keep = !h.closes && !h.old && sendErr == nil
-	if a.Status == 101 {
-		return true, w.switchOver(r, req, a)
+	h := &resp.head
+	body.keep = !h.closes && !h.old && sendErr == nil
+	if resp.Status == 101 {
+		return true, t.switchOver(body, req, resp)
 	}
+
 	version := Version11
 	if h.old {
 		version = Version10
 	}
-	a.pass(req, version)
+	resp.pass(req, version)
+
 	length := h.length
 	switch {
-	case a.Bodiless:
+	case resp.Bodiless:
 		// A misbehaving backend may send a body anyway, which the next client would receive as its response.
 		// Don't reuse the connection.
-		length, r.keep = 0, false
+		length = 0
+		body.keep = false
 	case h.chunked:
 		length = httpsyntax.Chunked
 	case length < 0:
-		length, r.untilClose = math.MaxInt64, true
+		length = math.MaxInt64
+		body.untilClose = true
 	}
-	r.framing.Start(length, httpsyntax.Limits{Body: math.MaxInt64, Trailers: r.buf.Size(), Keep: true})
+	body.framing.Start(length, httpsyntax.Limits{Body: math.MaxInt64, Trailers: body.buf.Size(), Keep: true})
 	return true, nil
 }
 
@@ -187,7 +208,7 @@ func (w *http1Transport) exchange(r *http1Body, req *Request, a *Response, deadl
 const maxInterim = 10
 
 // receiveHead reads the final response head. It skips interim responses, passing any 103 to req.Interim.
-func receiveHead(r *bufio.Reader, req *Request, a *Response) error {
+func receiveHead(r *bufio.Reader, req *Request, resp *Response) error {
 	for range maxInterim + 1 {
 		text, err := readHead(r)
 		if errors.Is(err, io.EOF) {
@@ -196,44 +217,48 @@ func receiveHead(r *bufio.Reader, req *Request, a *Response) error {
 		if err != nil {
 			return err
 		}
-		if err := a.take(text); err != nil {
+		if err := resp.take(text); err != nil {
 			return err
 		}
 		_, _ = r.Discard(len(text)) // cannot fail: the bytes are in the buffer
+
 		switch {
-		case a.Status == 101 && len(req.Upgrade) == 0:
+		case resp.Status == 101 && len(req.Upgrade) == 0:
 			return errors.New("the response has status 101, but no upgrade was requested")
-		case a.Status >= 200 || a.Status == 101:
+		case resp.Status >= 200 || resp.Status == 101:
 			return nil
-		case a.Status == 103 && req.Interim != nil:
-			req.Interim.EarlyHints(a.head.endToEnd(false, len(req.ID) > 0))
+		case resp.Status == 103 && req.Interim != nil:
+			req.Interim.EarlyHints(resp.head.endToEnd(false, len(req.ID) > 0))
 		}
 	}
 	return fmt.Errorf("more than %d interim responses", maxInterim)
 }
 
 // start sets the initial deadline on a connection that was just acquired.
-func (c *backendConn) start(client Client, by time.Time) error {
-	c.client, c.by, c.pause = client, by, minPollInterval
-	return c.SetDeadline(c.wake(c.lastUse, by, minPollInterval))
+func (c *backendConn) start(client Client, deadline time.Time) error {
+	c.client = client
+	c.by = deadline
+	c.pause = minPollInterval
+	return c.SetDeadline(c.wake(c.lastUse, deadline, minPollInterval))
 }
 
 // await sets the deadline for the next reads.
-func (c *backendConn) await(now, by time.Time) error {
-	c.by, c.pause = by, minPollInterval
-	return c.SetReadDeadline(c.wake(now, by, minPollInterval))
+func (c *backendConn) await(now, deadline time.Time) error {
+	c.by = deadline
+	c.pause = minPollInterval
+	return c.SetReadDeadline(c.wake(now, deadline, minPollInterval))
 }
 
 // wake returns the time at which a blocked Read should wake up. This is the deadline, unless a disconnect check
 // is due earlier.
-func (c *backendConn) wake(now, by time.Time, after time.Duration) time.Time {
+func (c *backendConn) wake(now, deadline time.Time, after time.Duration) time.Time {
 	if c.client == nil {
-		return by
+		return deadline
 	}
-	if look := now.Add(after); by.IsZero() || look.Before(by) {
-		return look
+	if poll := now.Add(after); deadline.IsZero() || poll.Before(deadline) {
+		return poll
 	}
-	return by
+	return deadline
 }
 
 // Read implements net.Conn. It returns ErrLeft if the client disconnects.
@@ -251,12 +276,12 @@ func (c *backendConn) Read(p []byte) (int, error) {
 
 // goOn handles a read timeout. If the real deadline has passed, it returns the timeout error that it was given.
 // Otherwise it checks whether the client has disconnected and extends the deadline.
-func (c *backendConn) goOn(late error) error {
+func (c *backendConn) goOn(timeoutErr error) error {
 	if c.upload != nil {
-		return c.upload.goOn(late)
+		return c.upload.goOn(timeoutErr)
 	}
 	if !c.by.IsZero() && !time.Now().Before(c.by) {
-		return late
+		return timeoutErr
 	}
 	again, err := c.look()
 	if err != nil {
@@ -298,35 +323,37 @@ type http1Body struct {
 var http1Bodies = sync.Pool{New: func() any { return new(http1Body) }}
 
 // left implements bodyReader.
-func (r *http1Body) left() int64 {
-	if r.untilClose || r.framing.Chunked() {
+func (b *http1Body) left() int64 {
+	if b.untilClose || b.framing.Chunked() {
 		return -1
 	}
-	return r.framing.Left()
+	return b.framing.Left()
 }
 
 // ended implements bodyReader.
-func (r *http1Body) ended() bool { return r.framing.Ended() && r.err == nil }
+func (b *http1Body) ended() bool { return b.framing.Ended() && b.err == nil }
 
 // buffers implements bodyReader.
-func (r *http1Body) buffers() int { return r.buf.Size() + Piece }
+func (b *http1Body) buffers() int { return b.buf.Size() + Piece }
 
 // read implements bodyReader.
-func (r *http1Body) read(p []byte, t *readLimits) (n int, err error) {
-	if r.err != nil {
-		return 0, r.err
+func (b *http1Body) read(p []byte, limits *readLimits) (n int, err error) {
+	if b.err != nil {
+		return 0, b.err
 	}
-	for n < len(p) && err == nil && (n == 0 || r.ready()) {
+
+	for n < len(p) && err == nil && (n == 0 || b.ready()) {
 		var m int
-		m, err = r.step(p[n:], t)
+		m, err = b.step(p[n:], limits)
 		n += m
 	}
+
 	if err != nil && err != io.EOF && !isTimeout(err) {
-		if cut := r.upload.cut(); cut != nil {
-			err = cut
+		if uploadErr := b.upload.cut(); uploadErr != nil {
+			err = uploadErr
 		}
-		err = r.session.explain(err)
-		r.err = err
+		err = b.session.explain(err)
+		b.err = err
 	}
 	if n > 0 && err != io.EOF {
 		return n, nil // the next call returns the error
@@ -335,56 +362,58 @@ func (r *http1Body) read(p []byte, t *readLimits) (n int, err error) {
 }
 
 // ready reports whether the next step can run without blocking.
-func (r *http1Body) ready() bool {
+func (b *http1Body) ready() bool {
 	// For an unchunked body, one step drains the buffer.
-	return r.framing.Chunked() && r.buf.Buffered() > 0
+	return b.framing.Chunked() && b.buf.Buffered() > 0
 }
 
 // step reads some body data or chunk framing, and may be called again after a timeout. It returns io.EOF only
 // at the real end of the body, not if the connection closes prematurely.
-func (r *http1Body) step(p []byte, t *readLimits) (n int, err error) {
-	if r.framing.Ended() {
+func (b *http1Body) step(p []byte, limits *readLimits) (n int, err error) {
+	if b.framing.Ended() {
 		return 0, io.EOF
 	}
-	if r.buf.Buffered() == 0 {
+	if b.buf.Buffered() == 0 {
 		now := time.Now()
-		if err := r.conn.await(now, t.until(now)); err != nil {
+		if err := b.conn.await(now, limits.until(now)); err != nil {
 			return 0, err
 		}
 	}
-	if !r.framing.Data() {
-		return 0, r.between()
+	if !b.framing.Data() {
+		return 0, b.between()
 	}
-	n, err = r.buf.Read(p[:min(int64(len(p)), r.framing.Left())])
-	r.framing.Take(n)
-	if err == io.EOF && !r.untilClose {
+
+	n, err = b.buf.Read(p[:min(int64(len(p)), b.framing.Left())])
+	b.framing.Take(n)
+	if err == io.EOF && !b.untilClose {
 		err = io.ErrUnexpectedEOF
 	}
 	return n, err
 }
 
 // between reads the framing between chunks or after the last one.
-func (r *http1Body) between() error {
-	if _, err := r.buf.Peek(1); err == io.EOF {
+func (b *http1Body) between() error {
+	if _, err := b.buf.Peek(1); err == io.EOF {
 		return io.ErrUnexpectedEOF
 	} else if err != nil {
 		return err
 	}
-	have, _ := r.buf.Peek(r.buf.Buffered())
-	n, err := r.framing.Parse(have)
-	_, _ = r.buf.Discard(n) // cannot fail: the bytes are in the buffer
+
+	have, _ := b.buf.Peek(b.buf.Buffered())
+	n, err := b.framing.Parse(have)
+	_, _ = b.buf.Discard(n) // cannot fail: the bytes are in the buffer
 	if err != nil {
 		return malformed(err)
 	}
-	if r.framing.Ended() {
+	if b.framing.Ended() {
 		return io.EOF
 	}
 	return nil
 }
 
 // trailers implements bodyReader.
-func (r *http1Body) trailers(to header.List) header.List {
-	for lines := r.framing.Trailers(); len(lines) > 0; {
+func (b *http1Body) trailers(to header.List) header.List {
+	for lines := b.framing.Trailers(); len(lines) > 0; {
 		line, after, err := httpsyntax.Line(lines)
 		if err != nil {
 			break // cannot happen: the lines were checked before
@@ -398,38 +427,44 @@ func (r *http1Body) trailers(to header.List) header.List {
 }
 
 // Abort implements bodyReader.
-func (r *http1Body) Abort() {
-	r.aborted = true
-	r.conn.cut()
+func (b *http1Body) Abort() {
+	b.aborted = true
+	b.conn.cut()
 }
 
 // close implements bodyReader. The connection is only reused if the body was fully read and nothing follows it.
-func (r *http1Body) close() {
-	w, c, session := r.transport, r.conn, r.session
-	keep := r.keep && !r.aborted && r.ended() && r.buf.Buffered() == 0
-	if r.upload != nil && !r.upload.finish() {
+func (b *http1Body) close() {
+	transport := b.transport
+	c := b.conn
+	session := b.session
+	keep := b.keep && !b.aborted && b.ended() && b.buf.Buffered() == 0
+	if b.upload != nil && !b.upload.finish() {
 		keep = false
 	}
+
 	// If the request holds a concurrency slot, that slot is about to be released, so the backend must not keep
 	// receiving the request. Without a slot, a complete request is still delivered even if its client has
 	// disconnected.
-	if session != nil && r.hasBody && !r.ended() {
+	if session != nil && b.hasBody && !b.ended() {
 		c.cut()
 	}
-	w.readers.put(r.buf)
-	*r = http1Body{}
-	http1Bodies.Put(r)
-	c.client, c.upload = nil, nil
+
+	transport.readers.put(b.buf)
+	*b = http1Body{}
+	http1Bodies.Put(b)
+
+	c.client = nil
+	c.upload = nil
 	if session.detach() {
 		keep = false
 	}
 	defer session.leave()
 	switch {
 	case c.own:
-		w.closeOwn(c)
+		transport.closeOwn(c)
 	case keep:
-		w.pool.release(c)
+		transport.pool.release(c)
 	default:
-		w.pool.discard(c)
+		transport.pool.discard(c)
 	}
 }

@@ -82,6 +82,7 @@ func (h *head) read(text []byte) error {
 	if err := h.readStatus(line); err != nil {
 		return err
 	}
+
 	for {
 		line, rest = cut(rest)
 		if len(line) == 0 {
@@ -96,6 +97,7 @@ func (h *head) read(text []byte) error {
 		}
 		h.fields = append(h.fields, f)
 	}
+
 	switch {
 	case h.chunked && h.old:
 		return errOldChunks
@@ -113,10 +115,14 @@ func cut(b []byte) (line, rest []byte) {
 
 func (h *head) readStatus(line []byte) error {
 	const before = len("HTTP/1.x ")
-	if len(line) < before+3 || string(line[:7]) != "HTTP/1." || line[7] != '0' && line[7] != '1' || line[8] != ' ' {
+	if len(line) < before+len("200") {
 		return errStatus
 	}
-	h.old = line[7] == '0'
+	if string(line[:before]) != "HTTP/1.1 " && string(line[:before]) != "HTTP/1.0 " {
+		return errStatus
+	}
+	h.old = line[len("HTTP/1.")] == '0'
+
 	for _, c := range line[before : before+3] {
 		if c < '0' || c > '9' {
 			return errStatus
@@ -126,6 +132,7 @@ func (h *head) readStatus(line []byte) error {
 	if h.status < 100 || h.status > 599 {
 		return fmt.Errorf("the response's status is %03d: it must be 100 to 599", h.status)
 	}
+
 	if rest := line[before+3:]; len(rest) > 0 {
 		if rest[0] != ' ' {
 			return errStatus
@@ -178,14 +185,15 @@ func (h *head) endToEnd(withLength, identified bool) header.List {
 	if h.status == statusUpgradeRequired {
 		h.keepUpgrade()
 	}
-	out := header.Hop
+
+	dropped := header.Hop
 	if !withLength {
-		out |= header.ContentLength
+		dropped |= header.ContentLength
 	}
 	if identified {
-		out |= header.RequestID
+		dropped |= header.RequestID
 	}
-	return h.fields.Without(out)
+	return h.fields.Without(dropped)
 }
 
 const statusUpgradeRequired = 426

@@ -53,8 +53,8 @@ type upload struct {
 	// longer needed.
 	responded, stopped bool
 	srcErr, sendErr    error
-	// The by field is the deadline for the response, and is zero until the request has been sent. The end field
-	// is the overall deadline, or zero if there is none.
+	// deadline is the deadline for the response, and is zero until the request has been sent. The end field is the
+	// overall deadline, or zero if there is none.
 	by, end time.Time
 }
 
@@ -65,12 +65,19 @@ const lastWait = time.Second
 // begin takes ownership of the request body and starts sending the request.
 func (s *Server) begin(c *backendConn, req *Request, deadline time.Time) *upload {
 	u := &upload{
-		server: s, conn: c, src: req.Coming, head: append([]byte(nil), req.head...),
-		chunked: req.chunked(), announced: req.announced(), pause: req.timeout(&s.cfg), done: make(chan struct{}),
+		server:    s,
+		conn:      c,
+		src:       req.Coming,
+		head:      append([]byte(nil), req.head...),
+		chunked:   req.chunked(),
+		announced: req.announced(),
+		pause:     req.timeout(&s.cfg),
+		done:      make(chan struct{}),
 	}
 	if req.Timeout > 0 {
 		u.end = deadline
 	}
+
 	req.Coming = nil
 	go u.run()
 	return u
@@ -80,6 +87,7 @@ func (u *upload) run() {
 	defer close(u.done)
 	defer u.server.uploads.leave()
 	defer u.src.Close()
+
 	var sendErr error
 	for sendErr == nil && !u.last.Load() {
 		data, err := u.src.Next()
@@ -112,13 +120,15 @@ func (u *upload) send(data []byte, last bool) error {
 		p = append(p, appendLastChunk(nil, u.announced, u.src.Trailers()))
 	}
 	u.pieces = p // the array is reused
+
 	for len(p) > 0 {
 		if err := u.conn.SetWriteDeadline(time.Now().Add(u.pause)); err != nil {
 			return err
 		}
 		n, err := p.WriteTo(u.conn.Conn)
 		// A TLS connection is unusable after a write times out.
-		if err != nil && !(isTimeout(err) && n > 0 && u.server.tls == nil) {
+		canContinue := isTimeout(err) && n > 0 && u.server.tls == nil
+		if err != nil && !canContinue {
 			return err
 		}
 	}
@@ -147,6 +157,7 @@ func (u *upload) sent(err error) {
 	if u.responded {
 		return
 	}
+
 	now := time.Now()
 	u.by = now
 	if !isTimeout(err) { // after a write timeout, the backend has used up its time
@@ -157,24 +168,26 @@ func (u *upload) sent(err error) {
 }
 
 // goOn replaces backendConn.goOn while an upload is running.
-func (u *upload) goOn(late error) error {
+func (u *upload) goOn(timeoutErr error) error {
 	again, err := u.conn.look()
 	if err != nil {
 		return err
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	now := time.Now()
-	by := u.until()
-	if !by.IsZero() && !now.Before(by) {
-		return late
+	deadline := u.until()
+	if !deadline.IsZero() && !now.Before(deadline) {
+		return timeoutErr
 	}
-	return u.conn.SetReadDeadline(u.conn.wake(now, by, again))
+	return u.conn.SetReadDeadline(u.conn.wake(now, deadline, again))
 }
 
 // until returns the current deadline for the response, or zero if there is none yet.
 func (u *upload) until() time.Time {
-	if u.by.IsZero() || !u.end.IsZero() && u.end.Before(u.by) {
+	endsEarlier := !u.end.IsZero() && u.end.Before(u.by)
+	if u.by.IsZero() || endsEarlier {
 		return u.end
 	}
 	return u.by
@@ -216,6 +229,7 @@ func (u *upload) stop() {
 		return
 	default:
 	}
+
 	u.mu.Lock()
 	u.stopped = u.srcErr == nil
 	u.mu.Unlock()
@@ -241,20 +255,21 @@ func (u *upload) cut() error {
 type semaphore chan struct{}
 
 // enter acquires a slot, waiting until the deadline if necessary.
-func (p semaphore) enter(by time.Time) error {
+func (s semaphore) enter(deadline time.Time) error {
 	select {
-	case p <- struct{}{}:
+	case s <- struct{}{}:
 		return nil
 	default:
 	}
-	timer := time.NewTimer(time.Until(by))
+
+	timer := time.NewTimer(time.Until(deadline))
 	defer timer.Stop()
 	select {
-	case p <- struct{}{}:
+	case s <- struct{}{}:
 		return nil
 	case <-timer.C:
 		return errManyUploads
 	}
 }
 
-func (p semaphore) leave() { <-p }
+func (s semaphore) leave() { <-s }

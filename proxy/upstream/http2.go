@@ -35,7 +35,7 @@ const (
 type http2Transport struct {
 	server *Server
 	client *http.Transport
-	// The requests semaphore limits in-flight requests. The making semaphore lets only one request dial at a
+	// The requests semaphore limits in-flight requests. The dialing semaphore lets only one request dial at a
 	// time, so that the others can share its connection.
 	requests, making semaphore
 
@@ -62,16 +62,19 @@ func newHTTP2Transport(s *Server) *http2Transport {
 	if s.tls != nil {
 		s.tls.NextProtos = []string{"h2"}
 	}
-	h := &http2Transport{server: s, requests: make(semaphore, s.cfg.MaxConns), making: make(semaphore, 1)}
-	h.client = &http.Transport{
-		Protocols: &protocols, DisableCompression: true,
-		DialContext:            h.dial, // uses the backend's addresses and TLS settings
-		MaxResponseHeaderBytes: int64(s.cfg.MaxHeader), IdleConnTimeout: s.cfg.IdleTimeout,
+
+	t := &http2Transport{server: s, requests: make(semaphore, s.cfg.MaxConns), making: make(semaphore, 1)}
+	t.client = &http.Transport{
+		Protocols:              &protocols,
+		DisableCompression:     true,
+		DialContext:            t.dial, // uses the backend's addresses and TLS settings
+		MaxResponseHeaderBytes: int64(s.cfg.MaxHeader),
+		IdleConnTimeout:        s.cfg.IdleTimeout,
 		// Pings are disabled because gRPC servers close connections that ping more than once in 5 minutes. A
 		// dead connection is detected by TCP, or by a request timing out.
 		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerConnection: connWindow, MaxReceiveBufferPerStream: h2flow.MostWindow},
 	}
-	return h
+	return t
 }
 
 const (
@@ -86,8 +89,8 @@ type dialedKey struct{}
 
 // dial opens a connection for net/http. It also records the connection in the http2Conn that the open method
 // stored in ctx.
-func (h *http2Transport) dial(ctx context.Context, _, _ string) (net.Conn, error) {
-	c, err := h.server.dialContext(ctx)
+func (t *http2Transport) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+	c, err := t.server.dialContext(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -95,10 +98,12 @@ func (h *http2Transport) dial(ctx context.Context, _, _ string) (net.Conn, error
 		_ = c.Close()
 		return nil, errNotHTTP2
 	}
-	heard := &meteredConn{Conn: c.Conn, flow: h2flow.NewClient(connWindow, spareWindow, h.server.cfg.Memory)}
-	of := ctx.Value(dialedKey{}).(*http2Conn)
-	of.addr, of.conn = c.addr, heard
-	return heard, nil
+
+	metered := &meteredConn{Conn: c.Conn, flow: h2flow.NewClient(connWindow, spareWindow, t.server.cfg.Memory)}
+	dialed := ctx.Value(dialedKey{}).(*http2Conn)
+	dialed.addr = c.addr
+	dialed.conn = metered
+	return metered, nil
 }
 
 // meteredConn charges a connection's unread response data to the memory budget.
@@ -131,53 +136,58 @@ func (c *meteredConn) Close() error {
 }
 
 // open reserves a stream on a connection, dialing a new one if the others are all full, too old or broken.
-func (h *http2Transport) open(by time.Time) (*http2Conn, error) {
+func (t *http2Transport) open(deadline time.Time) (*http2Conn, error) {
 	// Check the memory budget first, because once a stream is open, its data can no longer be rejected.
-	if err := h.server.take(h2flow.FirstWindow); err != nil {
+	if err := t.server.take(h2flow.FirstWindow); err != nil {
 		return nil, err
 	}
-	h.server.give(h2flow.FirstWindow)
-	if c := h.free(); c != nil {
+	t.server.give(h2flow.FirstWindow)
+	if c := t.free(); c != nil {
 		return c, nil
 	}
-	if latest := time.Now().Add(h.server.cfg.ConnectTimeout); latest.Before(by) {
-		by = latest
+
+	if latest := time.Now().Add(t.server.cfg.ConnectTimeout); latest.Before(deadline) {
+		deadline = latest
 	}
-	if h.making.enter(by) != nil {
+	if t.making.enter(deadline) != nil {
 		return nil, errTimeout
 	}
-	defer h.making.leave()
-	if c := h.free(); c != nil {
+	defer t.making.leave()
+	if c := t.free(); c != nil {
 		return c, nil
 	}
+
 	c := &http2Conn{born: time.Now()}
-	ctx, cancel := context.WithDeadline(context.WithValue(context.Background(), dialedKey{}, c), by)
+	ctx, cancel := context.WithDeadline(context.WithValue(context.Background(), dialedKey{}, c), deadline)
 	defer cancel()
 	var err error
-	if c.ClientConn, err = h.client.NewClientConn(ctx, "http", net.JoinHostPort(h.server.resolver.host, strconv.Itoa(h.server.port))); err != nil {
+	address := net.JoinHostPort(t.server.resolver.host, strconv.Itoa(t.server.port))
+	if c.ClientConn, err = t.client.NewClientConn(ctx, "http", address); err != nil {
 		return nil, err
 	}
 	if err := c.Reserve(); err != nil {
 		_ = c.Close()
 		return nil, err
 	}
-	h.mu.Lock()
-	h.list = append(h.list, c)
-	h.mu.Unlock()
+
+	t.mu.Lock()
+	t.list = append(t.list, c)
+	t.mu.Unlock()
 	return c, nil
 }
 
 // free reserves a stream on an existing connection, or returns nil if none has capacity.
-func (h *http2Transport) free() *http2Conn {
-	h.mu.Lock()
-	all := slices.Clone(h.list)
-	h.mu.Unlock()
+func (t *http2Transport) free() *http2Conn {
+	t.mu.Lock()
+	all := slices.Clone(t.list)
+	t.mu.Unlock()
+
 	now := time.Now()
 	for _, c := range all {
 		switch {
 		// resolver.has may wait for a lookup.
-		case c.Err() != nil || now.Sub(c.born) > h.server.cfg.MaxConnAge || !h.server.resolver.has(c.addr):
-			h.forget(c)
+		case c.Err() != nil || now.Sub(c.born) > t.server.cfg.MaxConnAge || !t.server.resolver.has(c.addr):
+			t.forget(c)
 		case c.InFlight() < (connWindow-spareWindow)/h2flow.FirstWindow && c.Available() > 0 && c.Reserve() == nil:
 			return c
 		}
@@ -187,19 +197,19 @@ func (h *http2Transport) free() *http2Conn {
 
 // forget stops using a connection for new requests. The connection closes once it has been idle for
 // Config.IdleTimeout.
-func (h *http2Transport) forget(c *http2Conn) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if i := slices.Index(h.list, c); i >= 0 {
-		h.list = slices.Delete(h.list, i, i+1)
+func (t *http2Transport) forget(c *http2Conn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if i := slices.Index(t.list, c); i >= 0 {
+		t.list = slices.Delete(t.list, i, i+1)
 	}
 }
 
 // closeIdle implements transport.
-func (h *http2Transport) closeIdle() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.list = slices.DeleteFunc(h.list, func(c *http2Conn) bool {
+func (t *http2Transport) closeIdle() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.list = slices.DeleteFunc(t.list, func(c *http2Conn) bool {
 		idle := c.InFlight() == 0
 		if idle {
 			_ = c.Close()
@@ -209,109 +219,118 @@ func (h *http2Transport) closeIdle() {
 }
 
 // conns implements transport.
-func (h *http2Transport) conns() int {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return len(h.list)
+func (t *http2Transport) conns() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.list)
 }
 
 // do implements transport.
-func (h *http2Transport) do(req *Request, a *Response, by time.Time) (bodyReader, delivery, error) {
-	s := h.server
-	if h.requests.enter(time.Now().Add(s.cfg.ConnWait)) != nil {
+func (t *http2Transport) do(req *Request, resp *Response, deadline time.Time) (bodyReader, delivery, error) {
+	s := t.server
+	if t.requests.enter(time.Now().Add(s.cfg.ConnWait)) != nil {
 		return nil, uncertain, s.unsent(errBusy, Busy)
 	}
-	r := &http2Body{of: h}
-	open := true
+	body := &http2Body{of: t}
+	mustClose := true
 	defer func() { // even after a panic
-		if open {
-			r.close()
+		if mustClose {
+			body.close()
 		}
 	}()
-	c, err := h.open(by)
+
+	c, err := t.open(deadline)
 	if err != nil {
 		return nil, uncertain, s.unsent(err, Connect)
 	}
+
 	began := time.Now()
 	ctx, cancel := context.WithCancel(context.Background())
-	r.watch = watchdog{client: req.Client, cancel: cancel, timeout: req.timeout(&s.cfg), longestGap: s.cfg.longestPoll()}
+	body.watch = watchdog{client: req.Client, cancel: cancel, timeout: req.timeout(&s.cfg), longestGap: s.cfg.longestPoll()}
 	if req.Timeout > 0 {
-		r.watch.end = by
+		body.watch.end = deadline
 	}
+
 	var trace httptrace.ClientTrace
 	if req.BackendSession != nil {
-		if !req.BackendSession.enter(&r.watch) {
+		if !req.BackendSession.enter(&body.watch) {
 			c.Release()
 			return nil, uncertain, ErrCut
 		}
-		r.session = &http2Session{of: req.BackendSession, conn: c.conn}
-		r.session.watch(&trace)
+		body.session = &http2Session{of: req.BackendSession, conn: c.conn}
+		body.session.watch(&trace)
 	}
 	if req.Interim != nil {
-		trace.Got1xxResponse = r.watch.interim(req)
+		trace.Got1xxResponse = body.watch.interim(req)
 	}
-	message := h.message(req, r)
+	message := t.message(req, body)
 	if req.Interim != nil || req.BackendSession != nil {
 		ctx = httptrace.WithClientTrace(ctx, &trace)
 	}
-	if r.upload != nil {
-		r.watch.beginUpload()
+
+	if body.upload != nil {
+		body.watch.beginUpload()
 	} else {
-		r.watch.begin(began, by)
+		body.watch.begin(began, deadline)
 	}
 	used := c.used.Swap(true)
-	r.response, err = c.RoundTrip(message.WithContext(ctx))
-	ended := r.watch.pause()
-	r.held.keep()
-	if err != nil && r.session != nil && !errors.Is(err, context.Canceled) { // net/http has already waited for the stream to end
-		r.session.note(&r.session.ended)
+	body.response, err = c.RoundTrip(message.WithContext(ctx))
+	watchErr := body.watch.pause()
+	body.held.keep()
+	if err != nil && body.session != nil && !errors.Is(err, context.Canceled) {
+		// net/http has already waited for the stream to end.
+		body.session.note(&body.session.ended)
+	}
+
+	if err == nil {
+		err = t.take(resp, body.response)
 	}
 	if err == nil {
-		err = h.take(a, r.response)
+		resp.pass(req, Version20)
+		body.length = body.response.ContentLength
+		mustClose = false
+		return body, uncertain, nil
 	}
-	if err == nil {
-		a.pass(req, Version20)
-		r.length = r.response.ContentLength
-		open = false
-		return r, uncertain, nil
+
+	if uploadErr := body.upload.failed(); uploadErr != nil {
+		return nil, uncertain, uploadErr
 	}
-	if cut := r.upload.failed(); cut != nil {
-		return nil, uncertain, cut
-	}
-	if ended != nil {
+	if watchErr != nil {
 		if c.conn.last.Load() < began.UnixNano() { // the backend was silent: the connection may be dead
-			h.forget(c)
+			t.forget(c)
 		}
-		return nil, uncertain, s.broken(ended)
+		return nil, uncertain, s.broken(watchErr)
 	}
+
 	failed := s.fail(err, Broken)
-	what := uncertain
+	delivered := uncertain
 	failed.local = hasPrefix(err, unsendable)
 	if !failed.local {
-		what = afterFailure(err, used)
+		delivered = afterFailure(err, used)
 	}
-	if what == unprocessed {
-		h.forget(c)
+	if delivered == unprocessed {
+		t.forget(c)
 	}
-	failed.Unsent = what == unprocessed || failed.local
-	if failed.Unsent && r.upload != nil && r.upload.repeatable() {
-		req.Coming, r.upload = r.upload, nil
+	failed.Unsent = delivered == unprocessed || failed.local
+	if failed.Unsent && body.upload != nil && body.upload.repeatable() {
+		req.Coming = body.upload
+		body.upload = nil
 	}
-	return nil, what, failed
+	return nil, delivered, failed
 }
 
 // interim returns a hook that forwards interim responses. net/http calls it from the connection's read loop, so
 // it must not block on a client.
 func (w *watchdog) interim(req *Request) func(int, textproto.MIMEHeader) error {
-	told := 0
+	count := 0
 	return func(code int, from textproto.MIMEHeader) error {
-		told++
-		if told > maxInterim {
+		count++
+		if count > maxInterim {
 			return fmt.Errorf("more than %d interim responses", maxInterim)
 		}
 		if code == http.StatusEarlyHints {
-			var own Response
-			h := head{status: code, fields: own.appendFields(nil, http.Header(from))}
+			var scratch Response
+			h := head{status: code, fields: scratch.appendFields(nil, http.Header(from))}
 			w.tell(func() { req.Interim.EarlyHints(h.endToEnd(false, len(req.ID) > 0)) })
 		}
 		return nil
@@ -405,6 +424,7 @@ func (s *http2Session) close() {
 	if s == nil {
 		return
 	}
+
 	s.mu.Lock()
 	waits := !s.begun
 	s.mu.Unlock()

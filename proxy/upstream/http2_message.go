@@ -15,11 +15,12 @@ import (
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
-// message converts req to an http.Request. It stores the request body in r, so that it is closed along with the
+// message converts req to an http.Request. It stores the request body in body, so that it is closed along with the
 // response.
-func (h *http2Transport) message(req *Request, r *http2Body) *http.Request {
-	s := h.server
-	host, path := s.hostHeader, s.prefix(req.Path)+string(req.Path)
+func (t *http2Transport) message(req *Request, body *http2Body) *http.Request {
+	s := t.server
+	host := s.hostHeader
+	path := s.prefix(req.Path) + string(req.Path)
 	if len(req.HostHeader) > 0 {
 		host = string(req.HostHeader)
 	}
@@ -28,48 +29,58 @@ func (h *http2Transport) message(req *Request, r *http2Body) *http.Request {
 	if strings.HasPrefix(path, "//") {
 		path = "//" + host + path
 	}
-	m := &http.Request{
-		Method: req.Method, Host: host, Header: make(http.Header, len(req.Fields)+8),
-		URL: &url.URL{Scheme: s.scheme(), Host: s.host, Opaque: path},
+
+	msg := &http.Request{
+		Method: req.Method,
+		Host:   host,
+		Header: make(http.Header, len(req.Fields)+8),
+		URL:    &url.URL{Scheme: s.scheme(), Host: s.host, Opaque: path},
 	}
 	if len(req.Query) > 0 {
-		m.URL.RawQuery, m.URL.ForceQuery = string(req.Query[1:]), len(req.Query) == 1
+		msg.URL.RawQuery = string(req.Query[1:])
+		msg.URL.ForceQuery = len(req.Query) == 1
 	}
+
 	without := req.omitted() | header.Withheld
 	for i := range req.Fields {
 		if f := &req.Fields[i]; f.Traits&without == 0 {
-			m.Header[string(f.Name)] = append(m.Header[string(f.Name)], string(f.Value))
+			msg.Header[string(f.Name)] = append(msg.Header[string(f.Name)], string(f.Value))
 		}
 	}
 	req.head = req.appendOwn(req.head[:0])
-	addLines(m.Header, req.head)
-	m.Header["Te"] = trailersToken
+	addLines(msg.Header, req.head)
+	msg.Header["Te"] = trailersToken
 	if _, ok := req.Fields.Value(userAgent); !ok {
-		m.Header["User-Agent"] = none
+		msg.Header["User-Agent"] = none
 	}
+
 	for _, f := range req.Announced {
 		if req.mayFollow(f) {
-			if m.Trailer == nil {
-				m.Trailer = http.Header{}
+			if msg.Trailer == nil {
+				msg.Trailer = http.Header{}
 			}
-			m.Trailer[http.CanonicalHeaderKey(string(f.Name))] = nil
+			msg.Trailer[http.CanonicalHeaderKey(string(f.Name))] = nil
 		}
 	}
+
 	switch {
 	case req.Coming != nil:
-		up, again := req.Coming.(*http2Upload)
-		if !again {
+		up, isRetry := req.Coming.(*http2Upload)
+		if !isRetry {
 			up = newHTTP2Upload(req.Coming)
 		}
 		up.server = s
-		r.upload, req.Coming = up, nil
-		m.Body, m.ContentLength = &uploadReader{upload: up, watch: &r.watch, trailers: m.Trailer}, req.Length
-	case len(req.Body) > 0 || m.Trailer != nil:
-		setTrailers(m.Trailer, req.Trailers)
-		r.held = &heldBody{pieces: slices.Clone(req.Body)}
-		m.Body, m.ContentLength = r.held, req.bodyLength()
+		body.upload = up
+		req.Coming = nil
+		msg.Body = &uploadReader{upload: up, watch: &body.watch, trailers: msg.Trailer}
+		msg.ContentLength = req.Length
+	case len(req.Body) > 0 || msg.Trailer != nil:
+		setTrailers(msg.Trailer, req.Trailers)
+		body.held = &heldBody{pieces: slices.Clone(req.Body)}
+		msg.Body = body.held
+		msg.ContentLength = req.bodyLength()
 	}
-	return m
+	return msg
 }
 
 var (
@@ -112,28 +123,34 @@ func hasKey(h http.Header, name string) bool {
 	return ok
 }
 
-// take copies the head of a response into a.
-func (h *http2Transport) take(a *Response, from *http.Response) error {
+// take copies the head of a response into resp.
+func (t *http2Transport) take(resp *Response, from *http.Response) error {
 	if from.StatusCode > 599 {
 		return fmt.Errorf("the response's status is %d: it must be 100 to 599", from.StatusCode)
 	}
-	a.text = a.text[:0]
-	a.head = head{status: from.StatusCode, fields: a.appendFields(a.head.fields[:0], from.Header), length: from.ContentLength}
+
+	resp.text = resp.text[:0]
+	resp.head = head{status: from.StatusCode, fields: resp.appendFields(resp.head.fields[:0], from.Header), length: from.ContentLength}
 	if len(from.Trailer) > 0 { // the announced trailers
 		names := strings.Join(slices.Collect(maps.Keys(from.Trailer)), ", ")
-		a.head.fields = append(a.head.fields, header.Field{Name: trailerName, Value: []byte(names), Traits: header.Lookup(trailerName)})
+		resp.head.fields = append(resp.head.fields, header.Field{
+			Name:   trailerName,
+			Value:  []byte(names),
+			Traits: header.Lookup(trailerName),
+		})
 	}
-	a.Status, a.Phrase = from.StatusCode, nil
+	resp.Status = from.StatusCode
+	resp.Phrase = nil
 	return nil
 }
 
-// appendFields converts an http.Header to fields backed by a.text.
-func (a *Response) appendFields(list header.List, from http.Header) header.List {
+// appendFields converts an http.Header to fields backed by r.text.
+func (r *Response) appendFields(list header.List, from http.Header) header.List {
 	for name, values := range from {
 		for _, value := range values {
-			begin := len(a.text)
-			a.text = append(append(a.text, name...), value...)
-			text := a.text[begin:len(a.text):len(a.text)]
+			begin := len(r.text)
+			r.text = append(append(r.text, name...), value...)
+			text := r.text[begin:len(r.text):len(r.text)]
 			f := header.Field{Name: text[:len(name):len(name)], Value: text[len(name):]}
 			f.Traits = header.Lookup(f.Name)
 			list = append(list, f)
@@ -169,103 +186,108 @@ type readResult struct {
 }
 
 // left implements bodyReader.
-func (r *http2Body) left() int64 { return r.length }
+func (b *http2Body) left() int64 { return b.length }
 
 // ended implements bodyReader.
-func (r *http2Body) ended() bool { return r.done }
+func (b *http2Body) ended() bool { return b.done }
 
 // buffers implements bodyReader.
-func (r *http2Body) buffers() int { return 2 * Piece }
+func (b *http2Body) buffers() int { return 2 * Piece }
 
 // read implements bodyReader.
-func (r *http2Body) read(p []byte, t *readLimits) (n int, err error) {
-	if r.done || r.err != nil {
-		return 0, r.status()
+func (b *http2Body) read(p []byte, limits *readLimits) (n int, err error) {
+	if b.done || b.err != nil {
+		return 0, b.status()
 	}
+
 	now := time.Now()
-	if !t.hold.IsZero() || r.ahead != nil || r.got.buf != nil {
-		n, err = r.readAhead(p, t, now)
+	if !limits.hold.IsZero() || b.ahead != nil || b.got.buf != nil {
+		n, err = b.readAhead(p, limits, now)
 	} else {
-		r.watch.begin(now, t.until(now))
-		n, err = r.response.Body.Read(p)
-		if ended := r.watch.pause(); err != nil && err != io.EOF && ended != nil {
-			err = ended
+		b.watch.begin(now, limits.until(now))
+		n, err = b.response.Body.Read(p)
+		if watchErr := b.watch.pause(); err != nil && err != io.EOF && watchErr != nil {
+			err = watchErr
 		}
 	}
-	if r.length > 0 {
-		r.length -= int64(n)
-		if r.length == 0 && err == nil { // the trailers follow the last byte
+
+	if b.length > 0 {
+		b.length -= int64(n)
+		if b.length == 0 && err == nil { // the trailers follow the last byte
 			var none [1]byte
-			_, err = r.read(none[:], t)
+			_, err = b.read(none[:], limits)
 		}
 	}
+
 	switch {
 	case err == io.EOF:
-		r.done = true
-	case err != nil && !(isTimeout(err) && r.ahead != nil):
-		if cut := r.upload.failed(); cut != nil {
-			err = cut
+		b.done = true
+	case err != nil && !(isTimeout(err) && b.ahead != nil):
+		if uploadErr := b.upload.failed(); uploadErr != nil {
+			err = uploadErr
 		}
-		if r.session != nil {
-			err = r.session.of.explain(err)
+		if b.session != nil {
+			err = b.session.of.explain(err)
 		}
-		r.err = err
+		b.err = err
 	}
 	return n, err
 }
 
-func (r *http2Body) status() error {
-	if r.done {
+func (b *http2Body) status() error {
+	if b.done {
 		return io.EOF
 	}
-	return r.err
+	return b.err
 }
 
 var aheads = sync.Pool{New: func() any { return new([Piece]byte) }}
 
 // readAhead reads in a background goroutine that may outlive the call, because interrupting a net/http read
 // would abort the whole request.
-func (r *http2Body) readAhead(p []byte, t *readLimits, now time.Time) (n int, err error) {
-	if r.got.buf == nil {
-		if r.ahead == nil {
-			r.ahead = make(chan readResult, 1)
+func (b *http2Body) readAhead(p []byte, limits *readLimits, now time.Time) (n int, err error) {
+	if b.got.buf == nil {
+		if b.ahead == nil {
+			b.ahead = make(chan readResult, 1)
 			go func(from io.Reader, to chan<- readResult) {
 				buf := aheads.Get().(*[Piece]byte)
 				n, err := from.Read(buf[:])
 				to <- readResult{buf, buf[:n], err}
-			}(r.response.Body, r.ahead)
+			}(b.response.Body, b.ahead)
 		}
-		if err := r.awaitAhead(t, now); err != nil {
+		if err := b.awaitAhead(limits, now); err != nil {
 			return 0, err
 		}
 	}
-	n = copy(p, r.got.left)
-	r.got.left = r.got.left[n:]
-	if len(r.got.left) > 0 {
+
+	n = copy(p, b.got.left)
+	b.got.left = b.got.left[n:]
+	if len(b.got.left) > 0 {
 		return n, nil
 	}
-	err = r.got.err
-	aheads.Put(r.got.buf)
-	r.got = readResult{}
+	err = b.got.err
+	aheads.Put(b.got.buf)
+	b.got = readResult{}
 	return n, err
 }
 
 // awaitAhead waits for the background read.
-func (r *http2Body) awaitAhead(t *readLimits, now time.Time) error {
-	if t.hold.IsZero() {
-		r.watch.begin(now, t.until(now))
-		r.got = <-r.ahead
-		if ended := r.watch.pause(); ended != nil && r.got.err != nil && r.got.err != io.EOF {
-			r.got.err = ended
+func (b *http2Body) awaitAhead(limits *readLimits, now time.Time) error {
+	if limits.hold.IsZero() {
+		b.watch.begin(now, limits.until(now))
+		b.got = <-b.ahead
+		if watchErr := b.watch.pause(); watchErr != nil && b.got.err != nil && b.got.err != io.EOF {
+			b.got.err = watchErr
 		}
-		r.ahead = nil
+		b.ahead = nil
 		return nil
 	}
-	timer := time.NewTimer(t.until(now).Sub(now))
+
+	timer := time.NewTimer(limits.until(now).Sub(now))
 	defer timer.Stop()
 	select {
-	case r.got = <-r.ahead:
-		r.ahead = nil
+	case b.got = <-b.ahead:
+		b.ahead = nil
 		return nil
 	case <-timer.C:
 		return errTimeout
@@ -273,11 +295,11 @@ func (r *http2Body) awaitAhead(t *readLimits, now time.Time) error {
 }
 
 // trailers implements bodyReader.
-func (r *http2Body) trailers(to header.List) header.List {
-	for name, values := range r.response.Trailer {
-		if rules := header.Lookup([]byte(name)); rules&notTrailers == 0 {
+func (b *http2Body) trailers(to header.List) header.List {
+	for name, values := range b.response.Trailer {
+		if traits := header.Lookup([]byte(name)); traits&notTrailers == 0 {
 			for _, value := range values {
-				to = append(to, header.Field{Name: []byte(name), Value: []byte(value), Traits: rules})
+				to = append(to, header.Field{Name: []byte(name), Value: []byte(value), Traits: traits})
 			}
 		}
 	}
@@ -285,18 +307,18 @@ func (r *http2Body) trailers(to header.List) header.List {
 }
 
 // Abort implements bodyReader.
-func (r *http2Body) Abort() { r.watch.cut() }
+func (b *http2Body) Abort() { b.watch.cut() }
 
 // close implements bodyReader.
-func (r *http2Body) close() {
-	if !r.done && r.watch.cancel != nil {
-		r.watch.cancel() // otherwise Close waits for the backend
+func (b *http2Body) close() {
+	if !b.done && b.watch.cancel != nil {
+		b.watch.cancel() // otherwise Close waits for the backend
 	}
-	r.upload.finish()
-	if r.response != nil {
-		_ = r.response.Body.Close()
+	b.upload.finish()
+	if b.response != nil {
+		_ = b.response.Body.Close()
 	}
-	r.watch.stop()
-	r.of.requests.leave()
-	r.session.close()
+	b.watch.stop()
+	b.of.requests.leave()
+	b.session.close()
 }

@@ -38,13 +38,16 @@ func newHTTP2Upload(from Source) *http2Upload {
 // ask gets the next bytes from the source.
 func (u *http2Upload) ask() {
 	next, err := u.source.Next()
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.asking = false
 	u.changed.Broadcast()
+
 	u.next = next
 	if !u.lost && len(u.kept)+len(next) <= maxKept {
-		u.kept, u.next = append(u.kept, next...), nil
+		u.kept = append(u.kept, next...)
+		u.next = nil
 	}
 	u.end = err == io.EOF
 	if err != nil && !u.end {
@@ -81,6 +84,7 @@ func (u *http2Upload) finish() {
 func (u *http2Upload) Close() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	u.over = true
 	u.changed.Broadcast()
 	if u.asking {
@@ -114,53 +118,57 @@ type uploadReader struct {
 var errClosedBody = errors.New("the request body is no longer being sent")
 
 // Read implements io.Reader.
-func (s *uploadReader) Read(p []byte) (n int, err error) {
-	u := s.upload
+func (r *uploadReader) Read(p []byte) (n int, err error) {
+	u := r.upload
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if s.isEmpty() && !s.closed && !u.over {
-		s.watch.sending(false)
+
+	if r.isEmpty() && !r.closed && !u.over {
+		r.watch.sending(false)
 		if !u.asking {
 			u.asking = true
 			go u.ask()
 		}
-		for u.asking && !s.closed && !u.over {
+		for u.asking && !r.closed && !u.over {
 			u.changed.Wait()
 		}
-		s.watch.sending(true)
+		r.watch.sending(true)
 	}
+
 	switch {
-	case s.closed || u.over:
+	case r.closed || u.over:
 		return 0, errClosedBody
-	case s.at < len(u.kept):
-		n = copy(p, u.kept[s.at:])
-		s.at += n
+	case r.at < len(u.kept):
+		n = copy(p, u.kept[r.at:])
+		r.at += n
 	case len(u.next) > 0:
 		n = copy(p, u.next)
-		u.next, u.lost = u.next[n:], true
+		u.next = u.next[n:]
+		u.lost = true
 	}
+
 	switch {
-	case s.at < len(u.kept) || len(u.next) > 0:
+	case r.at < len(u.kept) || len(u.next) > 0:
 		return n, nil
 	case u.end:
-		setTrailers(s.trailers, u.source.Trailers())
+		setTrailers(r.trailers, u.source.Trailers())
 		return n, io.EOF
 	}
 	return n, u.err
 }
 
 // isEmpty reports whether Read needs more bytes from the source.
-func (s *uploadReader) isEmpty() bool {
-	u := s.upload
-	return s.at == len(u.kept) && len(u.next) == 0 && !u.end && u.err == nil
+func (r *uploadReader) isEmpty() bool {
+	u := r.upload
+	return r.at == len(u.kept) && len(u.next) == 0 && !u.end && u.err == nil
 }
 
 // Close implements io.Closer. It also interrupts a blocked Read.
-func (s *uploadReader) Close() error {
-	s.upload.mu.Lock()
-	defer s.upload.mu.Unlock()
-	s.closed = true
-	s.upload.changed.Broadcast()
+func (r *uploadReader) Close() error {
+	r.upload.mu.Lock()
+	defer r.upload.mu.Unlock()
+	r.closed = true
+	r.upload.changed.Broadcast()
 	return nil
 }
 
@@ -179,6 +187,7 @@ func (h *heldBody) Read(p []byte) (n int, err error) {
 	if h.closed {
 		return 0, errClosedBody
 	}
+
 	for n < len(p) && len(h.pieces) > 0 {
 		m := copy(p[n:], h.pieces[0])
 		n += m
@@ -197,7 +206,8 @@ func (h *heldBody) Read(p []byte) (n int, err error) {
 func (h *heldBody) Close() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.closed, h.pieces = true, nil
+	h.closed = true
+	h.pieces = nil
 	return nil
 }
 

@@ -17,7 +17,7 @@ import (
 // or Close.
 type pool struct {
 	// dial opens a connection before the given deadline.
-	dial func(by time.Time) (*backendConn, error)
+	dial func(deadline time.Time) (*backendConn, error)
 	// fits reports whether a connection's address is still valid for the backend.
 	fits func(*backendConn) bool
 
@@ -39,18 +39,19 @@ type waiter struct{ given chan *backendConn }
 var errBusy = errors.New("all connections are in use")
 
 // acquire returns a connection, which the caller must release or discard.
-func (p *pool) acquire(by time.Time) (*backendConn, error) {
+func (p *pool) acquire(deadline time.Time) (*backendConn, error) {
 	now := time.Now()
-	if !now.Before(by) {
+	if !now.Before(deadline) {
 		return nil, errTimeout
 	}
+
 	for {
 		c, w := p.take()
 		if w != nil {
-			return p.await(w, by, now)
+			return p.await(w, deadline, now)
 		}
 		if c == nil {
-			return p.make(by)
+			return p.make(deadline)
 		}
 		if p.usable(c, now) {
 			c.lastUse = now
@@ -65,6 +66,7 @@ func (p *pool) acquire(by time.Time) (*backendConn, error) {
 func (p *pool) take() (*backendConn, *waiter) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if n := len(p.idle); n > 0 {
 		c := p.idle[n-1]
 		p.idle[n-1] = nil
@@ -80,22 +82,23 @@ func (p *pool) take() (*backendConn, *waiter) {
 	return nil, w
 }
 
-func (p *pool) make(by time.Time) (*backendConn, error) {
+func (p *pool) make(deadline time.Time) (*backendConn, error) {
 	ok := false
 	defer func() { // even after a panic
 		if !ok {
 			p.leave()
 		}
 	}()
-	c, err := p.dial(by)
+	c, err := p.dial(deadline)
 	ok = err == nil
 	return c, err
 }
 
 // await waits for another request to release or discard a connection.
-func (p *pool) await(w *waiter, by, now time.Time) (*backendConn, error) {
-	timer := time.NewTimer(min(p.wait, by.Sub(now)))
+func (p *pool) await(w *waiter, deadline, now time.Time) (*backendConn, error) {
+	timer := time.NewTimer(min(p.wait, deadline.Sub(now)))
 	defer timer.Stop()
+
 	var c *backendConn
 	select {
 	case c = <-w.given:
@@ -106,7 +109,7 @@ func (p *pool) await(w *waiter, by, now time.Time) (*backendConn, error) {
 		c = <-w.given // the connection arrived at the same moment
 	}
 	if c == nil {
-		return p.make(by)
+		return p.make(deadline)
 	}
 	return c, nil
 }
@@ -141,11 +144,13 @@ func (p *pool) usable(c *backendConn, now time.Time) bool {
 
 // release returns a connection to the pool.
 func (p *pool) release(c *backendConn) {
-	c.used, c.lastUse = true, time.Now()
+	c.used = true
+	c.lastUse = time.Now()
 	if c.lastUse.Sub(c.born) > p.maxTime || !p.fits(c) {
 		p.discard(c)
 		return
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if w := p.next(); w != nil {
@@ -192,6 +197,7 @@ func (p *pool) sweep() {
 		time.AfterFunc(max(p.idleTime-now.Sub(p.idle[0].lastUse), time.Millisecond), p.sweep)
 	}
 	p.mu.Unlock()
+
 	for _, c := range old {
 		p.discard(c)
 	}
@@ -237,7 +243,7 @@ type backendConn struct {
 
 	// client, if set, is checked for a disconnect while waiting for the response.
 	client Client
-	// The by field is the read deadline, or zero for none. While an upload is running, the upload's deadline
+	// deadline is the read deadline, or zero for none. While an upload is running, the upload's deadline
 	// applies instead.
 	by     time.Time
 	upload *upload
@@ -285,6 +291,7 @@ func (c *backendConn) receive(p []byte) (int, error) {
 	if c.request == nil {
 		return c.Conn.Read(p)
 	}
+
 	n, unsent, err := c.sock.Ask(c.request, p)
 	// This excludes ETIMEDOUT, which means that the connection is broken.
 	if len(unsent) > 0 && errors.Is(err, errTimeout) {
@@ -298,6 +305,7 @@ func (c *backendConn) receive(p []byte) (int, error) {
 	if err != nil || len(unsent) == 0 {
 		return n, err
 	}
+
 	// The kernel accepted only part of the request.
 	if err := c.SetWriteDeadline(c.by); err != nil {
 		return 0, err

@@ -49,116 +49,135 @@ type Response struct {
 }
 
 // Reset clears the response but keeps its buffers.
-func (a *Response) Reset() {
-	a.DropBody()
-	*a = Response{
-		Fields: a.Fields[:0], Trailers: a.Trailers[:0], head: head{fields: a.head.fields[:0]},
-		text: a.text[:0], small: a.small[:0],
+func (r *Response) Reset() {
+	r.DropBody()
+	*r = Response{
+		Fields:   r.Fields[:0],
+		Trailers: r.Trailers[:0],
+		head:     head{fields: r.head.fields[:0]},
+		text:     r.text[:0],
+		small:    r.small[:0],
 	}
 }
 
 // DropBody closes and removes the body.
-func (a *Response) DropBody() {
-	if a.Held != nil {
-		_ = a.Held.Close()
+func (r *Response) DropBody() {
+	if r.Held != nil {
+		_ = r.Held.Close()
 	}
-	if a.Coming != nil {
-		_ = a.Coming.Close()
+	if r.Coming != nil {
+		_ = r.Coming.Close()
 	}
-	if a.Switched != nil {
-		_ = a.Switched.Close()
+	if r.Switched != nil {
+		_ = r.Switched.Close()
 	}
-	a.Body, a.Lasting, a.Held, a.Coming, a.Switched = nil, false, nil, nil, nil
+	r.Body = nil
+	r.Lasting = false
+	r.Held = nil
+	r.Coming = nil
+	r.Switched = nil
 }
 
 // Make starts a gateway-generated response. It retains body, which must never be modified.
-func (a *Response) Make(status int, body []byte) {
-	a.DropBody()
-	a.Status, a.Phrase, a.Fields, a.Body, a.Lasting, a.Bodiless = status, nil, a.Fields[:0], body, true, false
-	a.Trailers, a.Announced = a.Trailers[:0], nil
+func (r *Response) Make(status int, body []byte) {
+	r.DropBody()
+	r.Status = status
+	r.Phrase = nil
+	r.Fields = r.Fields[:0]
+	r.Body = body
+	r.Lasting = true
+	r.Bodiless = false
+	r.Trailers = r.Trailers[:0]
+	r.Announced = nil
 }
 
 // WantBody converts a response to HEAD into an ordinary response with an empty body, dropping the
 // Content-Length that no longer applies.
-func (a *Response) WantBody() {
-	a.Bodiless = false
-	a.Fields = a.Fields.Without(header.ContentLength)
+func (r *Response) WantBody() {
+	r.Bodiless = false
+	r.Fields = r.Fields.Without(header.ContentLength)
 }
 
 // URL returns the request's URL on the last target, or "" if none was tried.
-func (a *Response) URL(path, query []byte) string {
-	if a.from == nil {
+func (r *Response) URL(path, query []byte) string {
+	if r.from == nil {
 		return ""
 	}
-	return a.from.URL(path, query)
+	return r.from.URL(path, query)
 }
 
 // Set replaces all headers with this name, ignoring case.
-func (a *Response) Set(name, value []byte) {
-	a.Delete(name)
-	a.Add(name, value)
+func (r *Response) Set(name, value []byte) {
+	r.Delete(name)
+	r.Add(name, value)
 }
 
 // Add adds a header. It retains name and value.
-func (a *Response) Add(name, value []byte) {
-	a.Fields = append(a.Fields, header.Field{Name: name, Value: value, Traits: header.Lookup(name)})
+func (r *Response) Add(name, value []byte) {
+	r.Fields = append(r.Fields, header.Field{Name: name, Value: value, Traits: header.Lookup(name)})
 }
 
 // Delete removes all headers with this name, ignoring case.
-func (a *Response) Delete(name []byte) {
-	kept := a.Fields[:0]
-	for _, f := range a.Fields {
+func (r *Response) Delete(name []byte) {
+	kept := r.Fields[:0]
+	for _, f := range r.Fields {
 		if len(f.Name) != len(name) || !bytes.EqualFold(f.Name, name) {
 			kept = append(kept, f)
 		}
 	}
-	a.Fields = kept
+	r.Fields = kept
 }
 
 // take parses a response head. It copies text, because the read buffer is reused before the response is sent.
-func (a *Response) take(text []byte) error {
-	a.text = append(a.text[:0], text...)
-	if err := a.head.read(a.text); err != nil {
+func (r *Response) take(text []byte) error {
+	r.text = append(r.text[:0], text...)
+	if err := r.head.read(r.text); err != nil {
 		return err
 	}
-	a.Status, a.Phrase = a.head.status, a.head.phrase
+	r.Status = r.head.status
+	r.Phrase = r.head.phrase
 	return nil
 }
 
 // pass fills in Fields from the parsed head and appends the gateway's Via entry (RFC 9110 7.6.3).
-func (a *Response) pass(req *Request, version Version) {
-	a.Bodiless = req.Method == "HEAD" || a.Status == 204 || a.Status == 304
-	a.Announced, _ = a.head.fields.First(header.Trailer)
-	kept := a.head.endToEnd(a.Bodiless && a.Status != 204, len(req.ID) > 0) // RFC 9110 8.6
+func (r *Response) pass(req *Request, version Version) {
+	r.Bodiless = req.Method == "HEAD" || r.Status == 204 || r.Status == 304
+	r.Announced, _ = r.head.fields.First(header.Trailer)
+
+	kept := r.head.endToEnd(r.Bodiless && r.Status != 204, len(req.ID) > 0) // RFC 9110 8.6
 	if len(req.Via) > 0 {
-		kept = a.addVia(kept, req.Via, version)
+		kept = r.addVia(kept, req.Via, version)
 	}
 	// Upgrade must be accompanied by Connection: Upgrade (RFC 9110 7.8).
-	if a.Status == statusUpgradeRequired {
+	if r.Status == statusUpgradeRequired {
 		if _, ok := kept.First(header.Upgrade); ok {
 			kept = append(kept, header.Field{Name: connectionName, Value: upgradeName, Traits: header.Lookup(connectionName)})
 		}
 	}
+
 	// Swap the lists so that both arrays are reused.
-	a.head.fields, a.Fields = a.Fields[:0], kept
+	r.head.fields, r.Fields = r.Fields[:0], kept
 }
 
 var viaName = []byte("Via")
 
 // addVia appends the gateway's entry to the last Via header, or adds one.
-func (a *Response) addVia(fields header.List, via []byte, version Version) header.List {
+func (r *Response) addVia(fields header.List, via []byte, version Version) header.List {
 	for i := len(fields) - 1; i >= 0; i-- {
 		if f := &fields[i]; f.Traits&header.Via != 0 {
-			begin := len(a.text)
-			a.text = appendEntry(append(append(a.text, f.Value...), ", "...), via, version)
-			f.Value = a.text[begin:]
+			begin := len(r.text)
+			r.text = append(r.text, f.Value...)
+			r.text = append(r.text, ", "...)
+			r.text = appendEntry(r.text, via, version)
+			f.Value = r.text[begin:]
 			return fields
 		}
 	}
+
 	if version != Version11 {
-		begin := len(a.text)
-		a.text = appendEntry(a.text, via, version)
-		via = a.text[begin:]
+		begin := len(r.text)
+		r.text = appendEntry(r.text, via, version)
+		via = r.text[begin:]
 	}
 	return append(fields, header.Field{Name: viaName, Value: via, Traits: header.Via})
 }
@@ -182,7 +201,7 @@ func (s *Server) Below(location, asHost []byte) (rest []byte, ok bool) {
 // CutPath removes a prefix of whole segments from a path. The path may have a query or a fragment.
 func CutPath(path, prefix []byte) (rest []byte, ok bool) {
 	rest, ok = bytes.CutPrefix(path, prefix)
-	if !ok || len(rest) > 0 && strings.IndexByte("/?#", rest[0]) < 0 {
+	if !ok || (len(rest) > 0 && strings.IndexByte("/?#", rest[0]) < 0) {
 		return nil, false
 	}
 	return rest, true
@@ -190,8 +209,8 @@ func CutPath(path, prefix []byte) (rest []byte, ok bool) {
 
 // Within strips the responding backend's base path from the given path. The result is empty if the path is the
 // base path itself or one of its parents. ok is false for unrelated paths, or if the backend has no base path.
-func (g *Group) Within(a *Response, path []byte) (rest []byte, ok bool) {
-	base := []byte(a.from.base)
+func (g *Group) Within(resp *Response, path []byte) (rest []byte, ok bool) {
+	base := []byte(resp.from.base)
 	if len(base) == 0 {
 		return nil, false
 	}
@@ -206,10 +225,7 @@ var slash, doubleSlash = []byte("/"), []byte("//")
 // cutAddress strips the scheme, host and port from a URL, and reports whether they match the backend's.
 func (s *Server) cutAddress(url, asHost []byte) (path []byte, ok bool) {
 	scheme, rest, ok := bytes.Cut(url, []byte(":"))
-	if !ok {
-		scheme, rest = nil, url
-	}
-	if bytes.HasPrefix(url, doubleSlash) { // a scheme-relative URL
+	if !ok || bytes.HasPrefix(url, doubleSlash) { // a scheme-relative URL
 		scheme, rest = nil, url
 	}
 	rest, ok = bytes.CutPrefix(rest, doubleSlash)
@@ -220,28 +236,34 @@ func (s *Server) cutAddress(url, asHost []byte) (path []byte, ok bool) {
 	if end < 0 {
 		end = len(rest)
 	}
-	if len(asHost) > 0 && bytes.EqualFold(rest[:end], asHost) && (scheme == nil || isHTTP(scheme)) {
-		return rest[end:], true
+	authority, path := rest[:end], rest[end:]
+
+	if scheme == nil || isHTTP(scheme) {
+		if len(asHost) > 0 && bytes.EqualFold(authority, asHost) {
+			return path, true
+		}
+		if s.cfg.Host != "" && s.isFixedHost(scheme, string(authority)) {
+			return path, true
+		}
 	}
-	if s.cfg.Host != "" && (scheme == nil || isHTTP(scheme)) && s.isFixedHost(scheme, string(rest[:end])) {
-		return rest[end:], true
-	}
+
 	if scheme != nil && !strings.EqualFold(string(scheme), s.scheme()) {
 		return nil, false
 	}
-	return rest[end:], strings.EqualFold(s.withPort(string(rest[:end])), s.withPort(s.host))
+	return path, strings.EqualFold(s.withPort(string(authority)), s.withPort(s.host))
 }
 
 // isFixedHost reports whether a URL's scheme and authority name Config.Host. A backend may build its URLs with the port
 // that it listens on, as nginx does, and may spell out a default port or omit it.
 func (s *Server) isFixedHost(scheme []byte, authority string) bool {
 	got, fixed := url.URL{Host: authority}, url.URL{Host: s.cfg.Host}
-	usual := "80"
-	if len(scheme) == len("https") || scheme == nil && s.tls != nil {
-		usual = "443"
+	defaultPort := "80"
+	if len(scheme) == len("https") || (scheme == nil && s.tls != nil) {
+		defaultPort = "443"
 	}
-	port := or(got.Port(), usual)
-	return strings.EqualFold(got.Hostname(), fixed.Hostname()) && (port == or(fixed.Port(), usual) || port == strconv.Itoa(s.port))
+	port := or(got.Port(), defaultPort)
+	portMatches := port == or(fixed.Port(), defaultPort) || port == strconv.Itoa(s.port)
+	return portMatches && strings.EqualFold(got.Hostname(), fixed.Hostname())
 }
 
 func isHTTP(scheme []byte) bool {

@@ -10,7 +10,7 @@ import (
 )
 
 // Do sends req and stores the response in the given Response, dropping hop-by-hop fields. It buffers a body of
-// up to Config.BodyBuffer bytes. Unless req.Whole is set, a body is streamed through a.Coming if it is longer
+// up to Config.BodyBuffer bytes. Unless req.Whole is set, a body is streamed through resp.Coming if it is longer
 // than that, or if it has an unknown length and stalls.
 //
 // The error is an *Error, ErrLeft, ErrCut, or a *SourceError if the request body failed. After an error, the
@@ -22,8 +22,8 @@ import (
 // Do retries a request that the backend certainly didn't process, provided that the whole body is still
 // available. Unless Request.Once is set, it also retries a GET or HEAD once if a reused connection closes
 // before the response starts. This usually means that the backend closed the connection while it was idle.
-func (s *Server) Do(req *Request, a *Response) (retried bool, err error) {
-	return s.do(req, a, req.deadline(&s.cfg), true)
+func (s *Server) Do(req *Request, resp *Response) (retried bool, err error) {
+	return s.do(req, resp, req.deadline(&s.cfg), true)
 }
 
 // maxRefusals limits the attempts for a request that the backend declines to process.
@@ -33,10 +33,10 @@ const maxRefusals = 5
 // that timeout, so without a minimum they could get any target ejected by asking for a one-microsecond timeout.
 const shortDeadline = time.Second
 
-// do is like Do, but takes a deadline. If the again argument is false, it never retries a request that the
+// do is like Do, but takes a deadline. If mayRetry is false, it never retries a request that the
 // backend may have processed.
-func (s *Server) do(req *Request, a *Response, deadline time.Time, again bool) (retried bool, err error) {
-	a.Make(0, nil)
+func (s *Server) do(req *Request, resp *Response, deadline time.Time, mayRetry bool) (retried bool, err error) {
+	resp.Make(0, nil)
 	streams := req.Coming != nil
 	if streams {
 		if err := s.uploads.enter(deadline); err != nil {
@@ -48,18 +48,23 @@ func (s *Server) do(req *Request, a *Response, deadline time.Time, again bool) (
 			}
 		}()
 	}
+
 	for refusals := 1; ; {
-		what, err := s.attempt(req, a, deadline)
-		if err = req.BackendSession.explain(err); err == ErrCut {
+		delivered, err := s.attempt(req, resp, deadline)
+		err = req.BackendSession.explain(err)
+		if err == ErrCut {
 			return retried, err
 		}
+
+		hasBody := !streams || req.Coming != nil
 		switch {
-		case what == unprocessed && refusals < maxRefusals && (req.Coming != nil || !streams) && time.Now().Before(deadline):
+		case delivered == unprocessed && refusals < maxRefusals && hasBody && time.Now().Before(deadline):
 			refusals++
-		case what == idleClosed && again && !retried && req.repeatable(streams):
+		case delivered == idleClosed && mayRetry && !retried && req.repeatable(streams):
 			retried = true
 		default:
-			if failed, ok := err.(*Error); ok && failed.Reason == Timeout && 0 < req.Timeout && req.Timeout < shortDeadline {
+			hadShortDeadline := 0 < req.Timeout && req.Timeout < shortDeadline
+			if failed, ok := err.(*Error); ok && failed.Reason == Timeout && hadShortDeadline {
 				failed.local = true
 			}
 			return retried, err
@@ -68,60 +73,63 @@ func (s *Server) do(req *Request, a *Response, deadline time.Time, again bool) (
 }
 
 // attempt sends req once.
-func (s *Server) attempt(req *Request, a *Response, deadline time.Time) (what delivery, err error) {
-	r, what, err := s.transport.do(req, a, deadline)
-	if err != nil || r == nil {
-		return what, err
+func (s *Server) attempt(req *Request, resp *Response, deadline time.Time) (delivered delivery, err error) {
+	body, delivered, err := s.transport.do(req, resp, deadline)
+	if err != nil || body == nil {
+		return delivered, err
 	}
-	open := true
+	mustClose := true
 	defer func() { // even after a panic
-		if open {
-			r.close()
+		if mustClose {
+			body.close()
 		}
 	}()
-	if a.Bodiless {
+	if resp.Bodiless {
 		return uncertain, nil
 	}
-	a.times = readLimits{pause: req.timeout(&s.cfg)}
+
+	resp.times = readLimits{pause: req.timeout(&s.cfg)}
 	if req.Timeout > 0 {
-		a.times.by = deadline
+		resp.times.by = deadline
 	}
-	if err := s.receiveBody(r, &a.times, req, a); err != nil {
-		a.DropBody()
+	if err := s.receiveBody(body, &resp.times, req, resp); err != nil {
+		resp.DropBody()
 		return uncertain, s.broken(err)
 	}
-	open = a.Coming == nil
+	mustClose = resp.Coming == nil
 	return uncertain, nil
 }
 
-// receiveBody buffers the body or leaves it streaming in a.Coming.
-func (s *Server) receiveBody(r bodyReader, t *readLimits, req *Request, a *Response) error {
+// receiveBody buffers the body or leaves it streaming in resp.Coming.
+func (s *Server) receiveBody(body bodyReader, limits *readLimits, req *Request, resp *Response) error {
 	limit := s.cfg.BodyBuffer
 	if req.Whole {
 		limit = s.cfg.MaxBody
 	}
-	left := r.left()
+	left := body.left()
 	if left > int64(limit) {
 		if req.Whole {
 			return s.tooLarge()
 		}
-		return s.stream(r, t, a, nil)
+		return s.stream(body, limits, resp, nil)
 	}
+
 	if left < 0 && !req.Whole {
-		t.hold = time.Now().Add(s.cfg.Hold)
+		limits.hold = time.Now().Add(s.cfg.Hold)
 	}
-	h, err := s.collect(r, t, a, limit)
-	held := !t.hold.IsZero()
-	t.hold = time.Time{}
+	h, err := s.collect(body, limits, resp, limit)
+	wasHolding := !limits.hold.IsZero()
+	limits.hold = time.Time{}
+
 	switch {
 	case err == io.EOF:
-		a.Held = h
-		a.Trailers = r.trailers(a.Trailers[:0])
+		resp.Held = h
+		resp.Trailers = body.trailers(resp.Trailers[:0])
 		return nil
 	case err == nil && req.Whole:
 		err = s.tooLarge()
-	case err == nil || isTimeout(err) && held:
-		return s.stream(r, t, a, h)
+	case err == nil || (isTimeout(err) && wasHolding):
+		return s.stream(body, limits, resp, h)
 	}
 	if h != nil {
 		_ = h.Close()
@@ -129,69 +137,77 @@ func (s *Server) receiveBody(r bodyReader, t *readLimits, req *Request, a *Respo
 	return err
 }
 
-// collect buffers the body in a.Body, or in the returned Held if it outgrows a.Body. It returns io.EOF if the
+// collect buffers the body in resp.Body, or in the returned Held if it outgrows resp.Body. It returns io.EOF if the
 // body is complete, and a nil error if the body exceeds limit.
-func (s *Server) collect(r bodyReader, t *readLimits, a *Response, limit int) (h *Held, err error) {
-	if a.small == nil {
-		a.small = make([]byte, 0, freeBytes+1) // the extra byte shows whether the body ends here
+func (s *Server) collect(body bodyReader, limits *readLimits, resp *Response, limit int) (h *Held, err error) {
+	if resp.small == nil {
+		resp.small = make([]byte, 0, freeBytes+1) // the extra byte shows whether the body ends here
 	}
-	into := a.small[:0]
-	for {
-		if r.ended() {
+
+	buf := resp.small[:0]
+	for err == nil {
+		if body.ended() {
 			err = io.EOF
-		} else if len(into) == cap(into) || h != nil && len(into) > limit {
-			if len(into) > limit {
-				break
-			}
-			// Allow one extra byte to detect a body that is too long.
-			room := limit + 1
-			if left := r.left(); left >= 0 {
-				room = len(into) + int(left)
-			} else {
-				room = min(room, 4*len(into))
-			}
-			if h == nil {
-				h = s.hold(into)
-			}
-			if err = h.grow(room); err != nil {
-				break // into may be a.small, which h must not keep
-			}
-			into = h.bytes
-			continue
-		} else {
-			var n int
-			end := min(cap(into), limit+1)
-			n, err = r.read(into[len(into):end], t)
-			into = into[:len(into)+n]
-		}
-		if h != nil {
-			h.bytes = into
-		}
-		if err != nil {
 			break
 		}
+
+		isFull := len(buf) == cap(buf)
+		if len(buf) > limit && (isFull || h != nil) {
+			break
+		}
+		if isFull {
+			// Allow one extra byte to detect a body that is too long.
+			capacity := min(limit+1, 4*len(buf))
+			if left := body.left(); left >= 0 {
+				capacity = len(buf) + int(left)
+			}
+			if h == nil {
+				h = s.hold(buf)
+			}
+			if err = h.grow(capacity); err != nil {
+				break // buf may be resp.small, which h must not keep
+			}
+			buf = h.bytes
+			continue
+		}
+
+		var n int
+		end := min(cap(buf), limit+1)
+		n, err = body.read(buf[len(buf):end], limits)
+		buf = buf[:len(buf)+n]
+		if h != nil {
+			h.bytes = buf
+		}
 	}
+
 	if h == nil {
-		a.Body, a.Lasting = into, false
+		resp.Body = buf
+		resp.Lasting = false
 	}
 	return h, err
 }
 
-// stream sets up a.Coming to return the bytes buffered so far, followed by the rest of the body.
-func (s *Server) stream(r bodyReader, t *readLimits, a *Response, h *Held) error {
-	share := r.buffers()
+// stream sets up resp.Coming to return the bytes buffered so far, followed by the rest of the body.
+func (s *Server) stream(body bodyReader, limits *readLimits, resp *Response, h *Held) error {
+	share := body.buffers()
 	if err := s.take(share); err != nil {
 		if h != nil {
 			_ = h.Close()
 		}
 		return err
 	}
-	if h == nil && len(a.Body) > 0 {
-		h = s.hold(a.Body)
+
+	if h == nil && len(resp.Body) > 0 {
+		h = s.hold(resp.Body)
 	}
 	b := bodies.Get().(*Body)
-	b.server, b.rest, b.times, b.share, b.begun = s, r, *t, share, h
-	a.Body, a.Coming = nil, b
+	b.server = s
+	b.rest = body
+	b.times = *limits
+	b.share = share
+	b.begun = h
+	resp.Body = nil
+	resp.Coming = b
 	return nil
 }
 
@@ -204,9 +220,9 @@ func (s *Server) broken(err error) error {
 	if err == ErrLeft {
 		return err
 	}
-	var cut *SourceError
-	if errors.As(err, &cut) {
-		return cut
+	var uploadErr *SourceError
+	if errors.As(err, &uploadErr) {
+		return uploadErr
 	}
 	return s.fail(err, Broken)
 }
@@ -239,11 +255,13 @@ type watchdog struct {
 }
 
 // begin starts a wait with the given deadline.
-func (w *watchdog) begin(now, by time.Time) {
+func (w *watchdog) begin(now, deadline time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.waiting, w.by = true, by
-	w.gap, w.look = minPollInterval, now.Add(minPollInterval)
+	w.waiting = true
+	w.by = deadline
+	w.gap = minPollInterval
+	w.look = now.Add(minPollInterval)
 	w.arm(now)
 }
 
@@ -257,16 +275,16 @@ func (w *watchdog) beginUpload() {
 }
 
 // sending records whether the upload is waiting for the backend (true) or the client (false).
-func (w *watchdog) sending(server bool) {
+func (w *watchdog) sending(waitsForBackend bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.upload {
 		return
 	}
 	w.by = w.end
-	if now := time.Now(); server {
-		if by := now.Add(w.timeout); w.end.IsZero() || by.Before(w.end) {
-			w.by = by
+	if now := time.Now(); waitsForBackend {
+		if deadline := now.Add(w.timeout); w.end.IsZero() || deadline.Before(w.end) {
+			w.by = deadline
 		}
 		w.arm(now)
 	}
@@ -279,7 +297,8 @@ func (w *watchdog) pause() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.passHints()
-	w.waiting, w.upload = false, false
+	w.waiting = false
+	w.upload = false
 	if w.ended == nil && !w.end.IsZero() && !time.Now().Before(w.end) {
 		return errTimeout
 	}
@@ -293,9 +312,11 @@ func (w *watchdog) arm(now time.Time) {
 	if w.client != nil && (next.IsZero() || w.look.Before(next)) {
 		next = w.look
 	}
-	if next.IsZero() || !w.due.IsZero() && !next.Before(w.due) {
+	firesInTime := !w.due.IsZero() && !next.Before(w.due)
+	if next.IsZero() || firesInTime {
 		return
 	}
+
 	w.due = next
 	if w.timer == nil {
 		w.timer = time.AfterFunc(next.Sub(now), w.check)
@@ -313,6 +334,7 @@ func (w *watchdog) check() {
 	if !w.waiting || w.ended != nil {
 		return
 	}
+
 	now := time.Now()
 	if !w.by.IsZero() && !now.Before(w.by) {
 		w.fail(errTimeout)
@@ -369,7 +391,8 @@ func (w *watchdog) passHints() {
 func (w *watchdog) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.waiting, w.client = false, nil
+	w.waiting = false
+	w.client = nil
 	if w.timer != nil {
 		w.timer.Stop()
 	}
@@ -402,7 +425,10 @@ type exchange interface {
 var ErrCut = errors.New("the gateway aborted the request")
 
 // Begin starts the session. The ended callback is called once, when the session is over.
-func (s *BackendSession) Begin(ended func()) { s.ended, s.uses = ended, 1 }
+func (s *BackendSession) Begin(ended func()) {
+	s.ended = ended
+	s.uses = 1
+}
 
 // Done signals that Do will not be called again. The session lasts until the last response has ended.
 func (s *BackendSession) Done() { s.leave() }

@@ -92,13 +92,20 @@ func New(rawURL string, cfg Config) (*Server, error) {
 	if u.User != nil { // omit the URL, which may contain a password
 		return nil, errors.New("the server's URL has a user, which is not allowed")
 	}
-	if u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" {
+	if (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" {
 		return nil, fmt.Errorf("server %q: it must be http:// or https:// with a host", rawURL)
 	}
 	if u.RawQuery != "" || u.Fragment != "" {
 		return nil, fmt.Errorf("server %q: only host, port and path are allowed, no query or fragment", rawURL)
 	}
-	s := &Server{cfg: cfg, host: u.Host, hostHeader: or(cfg.Host, u.Host), base: strings.TrimRight(u.EscapedPath(), "/"), bare: or(u.EscapedPath(), "/")}
+
+	s := &Server{
+		cfg:        cfg,
+		host:       u.Host,
+		hostHeader: or(cfg.Host, u.Host),
+		base:       strings.TrimRight(u.EscapedPath(), "/"),
+		bare:       or(u.EscapedPath(), "/"),
+	}
 	port := u.Port()
 	if u.Scheme == "https" {
 		s.tls = cfg.TLS.Clone()
@@ -112,6 +119,7 @@ func New(rawURL string, cfg Config) (*Server, error) {
 	if err != nil || s.port < 1 || s.port > 65535 {
 		return nil, fmt.Errorf("server %q: the port must be 1 to 65535", rawURL)
 	}
+
 	if s.cfg.Network == nil {
 		s.cfg.Network = &systemNetwork{}
 	}
@@ -121,6 +129,7 @@ func New(rawURL string, cfg Config) (*Server, error) {
 	if s.cfg.Clock == nil {
 		s.cfg.Clock = time.Now
 	}
+
 	s.resolver = newResolver(&s.cfg, u.Hostname())
 	if cfg.Protocol == HTTP2 {
 		s.transport = newHTTP2Transport(s)
@@ -167,7 +176,7 @@ type transport interface {
 	// do sends a request and reads the response head before the deadline. The caller must close r, which is nil
 	// after an error or an upgrade. On error, the delivery result says whether the backend may have processed
 	// the request.
-	do(req *Request, a *Response, by time.Time) (r bodyReader, what delivery, err error)
+	do(req *Request, resp *Response, deadline time.Time) (r bodyReader, delivered delivery, err error)
 	// closeIdle closes idle connections.
 	closeIdle()
 	// conns returns the number of open connections.
@@ -208,16 +217,16 @@ type bodyReader interface {
 
 // readLimits holds the timeouts for reading a response body.
 type readLimits struct {
-	// The pause field limits the wait for the next byte. The by field is the deadline for the whole body, and
+	// stallTimeout limits the wait for the next byte. deadline applies to the whole body, and
 	// hold is the deadline for buffering it. Both deadlines are optional.
 	pause    time.Duration
 	by, hold time.Time
 }
 
 // until returns the deadline for a read that starts now.
-func (t *readLimits) until(now time.Time) time.Time {
-	next := now.Add(t.pause)
-	for _, other := range [...]time.Time{t.by, t.hold} {
+func (l *readLimits) until(now time.Time) time.Time {
+	next := now.Add(l.pause)
+	for _, other := range [...]time.Time{l.by, l.hold} {
 		if !other.IsZero() && other.Before(next) {
 			next = other
 		}
@@ -272,28 +281,33 @@ var errFull = errors.New("the memory for responses is exhausted (a quarter of --
 // unsent is like fail, for a request that was never sent.
 func (s *Server) unsent(err error, otherwise Reason) *Error {
 	e := s.fail(err, otherwise)
-	e.Unsent, e.local = true, outOfResources(err)
+	e.Unsent = true
+	e.local = outOfResources(err)
 	return e
 }
 
 // outOfResources reports whether err means that this machine ran out of file descriptors or memory.
 func outOfResources(err error) bool {
-	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM)
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) ||
+		errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM)
 }
 
 // fail converts err to an *Error. It recognizes timeouts and exhausted connection or upload limits, and uses
 // the given Reason for anything else.
 func (s *Server) fail(err error, otherwise Reason) *Error {
-	var own *Error
+	var failed *Error
 	switch {
-	case errors.As(err, &own):
-		return own
+	case errors.As(err, &failed):
+		return failed
 	case isTimeout(err):
 		return &Error{Reason: Timeout, Err: err}
 	case errors.Is(err, errManyUploads):
-		return &Error{Reason: Busy, Err: fmt.Errorf("%d uploads are in progress, using half of all connections (--upstream-max-conns)", cap(s.uploads))}
+		err = fmt.Errorf("%d uploads are in progress, using half of all connections (--upstream-max-conns)", cap(s.uploads))
+		return &Error{Reason: Busy, Err: err}
 	case errors.Is(err, errBusy):
-		return &Error{Reason: Busy, Err: fmt.Errorf("all %d connections (--upstream-max-conns) were in use for %v (--upstream-conn-wait)", s.cfg.MaxConns, s.cfg.ConnWait)}
+		err = fmt.Errorf("all %d connections (--upstream-max-conns) were in use for %v (--upstream-conn-wait)",
+			s.cfg.MaxConns, s.cfg.ConnWait)
+		return &Error{Reason: Busy, Err: err}
 	}
 	return &Error{Reason: otherwise, Err: err}
 }

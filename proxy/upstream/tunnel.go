@@ -30,46 +30,49 @@ type Tunnel struct {
 
 // ownConn dials a dedicated connection for an upgrade request. Such connections are counted separately from the
 // pool, with a limit of the same size.
-func (w *http1Transport) ownConn(by time.Time) (*backendConn, error) {
-	if w.switched.enter(time.Now().Add(w.server.cfg.ConnWait)) != nil {
+func (t *http1Transport) ownConn(deadline time.Time) (*backendConn, error) {
+	if t.switched.enter(time.Now().Add(t.server.cfg.ConnWait)) != nil {
 		return nil, errBusy
 	}
-	c, err := w.server.dial(by)
+	c, err := t.server.dial(deadline)
 	if err != nil {
-		w.switched.leave()
+		t.switched.leave()
 		return nil, err
 	}
 	c.own = true
 	return c, nil
 }
 
-func (w *http1Transport) closeOwn(c *backendConn) {
+func (t *http1Transport) closeOwn(c *backendConn) {
 	_ = c.Close()
-	w.switched.leave()
+	t.switched.leave()
 }
 
 // switchOver turns the connection into a Tunnel, provided that the backend chose a protocol that the request
 // offered.
-func (w *http1Transport) switchOver(r *http1Body, req *Request, a *Response) error {
-	chosen, ok := a.head.fields.First(header.Upgrade)
-	if !ok || !a.head.listed || !offers(req.Upgrade, chosen) {
+func (t *http1Transport) switchOver(body *http1Body, req *Request, resp *Response) error {
+	chosen, ok := resp.head.fields.First(header.Upgrade)
+	if !ok || !resp.head.listed || !offers(req.Upgrade, chosen) {
 		return fmt.Errorf("the response switches to %q, which was not requested", chosen)
 	}
-	if err := r.conn.SetDeadline(time.Time{}); err != nil {
+	if err := body.conn.SetDeadline(time.Time{}); err != nil {
 		return err
 	}
-	a.pass(req, Version11)
-	a.Add(connectionName, upgradeName)
-	a.Add(upgradeName, chosen)
-	t := &Tunnel{transport: w, conn: r.conn, session: r.session}
-	if n := r.buf.Buffered(); n > 0 {
-		rest, _ := r.buf.Peek(n)
-		t.rest = bytes.Clone(rest)
+
+	resp.pass(req, Version11)
+	resp.Add(connectionName, upgradeName)
+	resp.Add(upgradeName, chosen)
+
+	tunnel := &Tunnel{transport: t, conn: body.conn, session: body.session}
+	if n := body.buf.Buffered(); n > 0 {
+		rest, _ := body.buf.Peek(n)
+		tunnel.rest = bytes.Clone(rest)
 	}
-	w.readers.put(r.buf)
-	*r = http1Body{}
-	http1Bodies.Put(r)
-	a.Switched = t
+
+	t.readers.put(body.buf)
+	*body = http1Body{}
+	http1Bodies.Put(body)
+	resp.Switched = tunnel
 	return nil
 }
 
@@ -104,10 +107,10 @@ func (t *Tunnel) Read(p []byte) (int, error) {
 func (t *Tunnel) Write(p []byte) (int, error) { return t.conn.Write(p) }
 
 // SetReadDeadline sets the deadline for current and future reads.
-func (t *Tunnel) SetReadDeadline(by time.Time) error { return t.conn.SetReadDeadline(by) }
+func (t *Tunnel) SetReadDeadline(deadline time.Time) error { return t.conn.SetReadDeadline(deadline) }
 
 // SetWriteDeadline sets the deadline for current and future writes.
-func (t *Tunnel) SetWriteDeadline(by time.Time) error { return t.conn.SetWriteDeadline(by) }
+func (t *Tunnel) SetWriteDeadline(deadline time.Time) error { return t.conn.SetWriteDeadline(deadline) }
 
 // CloseWrite tells the backend that no more bytes will follow.
 func (t *Tunnel) CloseWrite() error {

@@ -51,7 +51,8 @@ type Reader struct {
 
 // Start begins a body of the given length, which may be Chunked or Open.
 func (r *Reader) Start(src Source, length int64, limits Limits) {
-	r.src, r.err = src, nil
+	r.src = src
+	r.err = nil
 	limits.Waste = maxWaste
 	r.framing.Start(length, limits)
 }
@@ -148,6 +149,7 @@ func (r *Reader) between() error {
 	if len(b) == 0 {
 		return r.fail(r.src.Fill())
 	}
+
 	n, err := r.framing.Parse(b)
 	r.src.Discard(n)
 	if err != nil {
@@ -195,6 +197,7 @@ func (r *Reader) Window() (body []byte, ok bool) {
 	if r.err != nil || !r.framing.Sized() || int64(len(b)) < r.framing.Left() {
 		return nil, false
 	}
+
 	b = b[:r.framing.Left()]
 	if len(b) > 0 {
 		r.src.Discard(len(b))
@@ -223,7 +226,8 @@ type Pace struct {
 
 // NextTimeout returns how long to wait for the next byte.
 func (p *Pace) NextTimeout() time.Duration {
-	return min(p.Timeout-p.paused, max(slowStart, time.Duration(p.moved)*(time.Second/slowRate))-p.waited)
+	totalAllowed := max(slowStart, time.Duration(p.moved)*(time.Second/slowRate))
+	return min(p.Timeout-p.paused, totalAllowed-p.waited)
 }
 
 // Note records a wait that transferred n bytes.
@@ -403,6 +407,7 @@ func Rejection(err error) *apierror.Sealed {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return cutBody
 	}
+
 	if revoked, ok := errors.AsType[*revocation.Error](err); ok {
 		return revoked.Rejection
 	}
@@ -416,8 +421,8 @@ func Rejection(err error) *apierror.Sealed {
 // malformedBodies holds the response for each of httpsyntax.MalformedBodies.
 var malformedBodies = func() map[httpsyntax.Malformed]*apierror.Sealed {
 	m := make(map[httpsyntax.Malformed]*apierror.Sealed)
-	for _, what := range httpsyntax.MalformedBodies {
-		m[what] = apierror.Malformed(string(what))
+	for _, malformed := range httpsyntax.MalformedBodies {
+		m[malformed] = apierror.Malformed(string(malformed))
 	}
 	return m
 }()

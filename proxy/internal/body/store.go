@@ -37,7 +37,11 @@ type Store struct {
 
 // NewStore returns a Store that is limited by b.
 func NewStore(b *Budget) *Store {
-	return &Store{budget: b, small: Memory{size: SmallPiece, warmest: 2 << 20}, large: Memory{size: LargePiece, warmest: 14 << 20}}
+	return &Store{
+		budget: b,
+		small:  Memory{size: SmallPiece, warmest: 2 << 20},
+		large:  Memory{size: LargePiece, warmest: 14 << 20},
+	}
 }
 
 // Held is a buffered body. The zero value is empty, and it can be reused after Release.
@@ -52,31 +56,34 @@ type Held struct {
 // Collect buffers a body. It returns io.EOF at the end of the body, nil once the buffered size exceeds the
 // given maximum, or ErrPause if the client pauses after the first bytes. Pieces are only allocated when there
 // is data for them. The caller must call Release regardless of the result.
-func (h *Held) Collect(s *Store, a Account, r *Reader, most int) error {
+func (h *Held) Collect(s *Store, a Account, r *Reader, limit int) error {
 	if err := a.reserve(Overhead); err != nil {
 		return err
 	}
-	h.store, h.account = s, a
+	h.store = s
+	h.account = a
+
 	var piece []byte // the free part of the last piece
-	for have := 0; have <= most; {
+	for buffered := 0; buffered <= limit; {
 		if len(piece) == 0 {
 			err := r.await()
 			if err == nil {
 				piece, err = h.grow()
 			}
-			if err == ErrPause && have == 0 {
+			if err == ErrPause && buffered == 0 {
 				continue
 			}
 			if err != nil {
 				return err
 			}
 		}
+
 		n, err := r.Read(piece)
 		if err != nil {
 			return err
 		}
 		piece = piece[n:]
-		have += n
+		buffered += n
 		last := &h.Pieces[len(h.Pieces)-1]
 		*last = (*last)[:len(*last)+n]
 	}
@@ -85,17 +92,18 @@ func (h *Held) Collect(s *Store, a Account, r *Reader, most int) error {
 
 // Fill buffers everything that r yields, and returns httpsyntax.ErrTooLarge if that is more than the given
 // maximum. The caller must call Release regardless of the result.
-func (h *Held) Fill(s *Store, a Account, r io.Reader, most int64) error {
+func (h *Held) Fill(s *Store, a Account, r io.Reader, limit int64) error {
 	if err := h.Prepare(s, a); err != nil {
 		return err
 	}
+
 	for {
 		last := &h.Pieces[len(h.Pieces)-1]
 		n, err := r.Read((*last)[len(*last):cap(*last)])
 		*last = (*last)[:len(*last)+n]
-		most -= int64(n)
+		limit -= int64(n)
 		switch {
-		case most < 0:
+		case limit < 0:
 			return httpsyntax.ErrTooLarge
 		case err == io.EOF:
 			return nil
@@ -124,7 +132,8 @@ func (h *Held) Prepare(s *Store, a Account) error {
 	if err := a.reserve(Overhead); err != nil {
 		return err
 	}
-	h.store, h.account = s, a
+	h.store = s
+	h.account = a
 	_, err := h.grow()
 	return err
 }
@@ -190,8 +199,8 @@ type Budget struct {
 }
 
 // NewBudget returns a Budget with the given total and per-client limits in bytes.
-func NewBudget(total, each int64) *Budget {
-	return &Budget{total: total, each: each, clients: make(map[netip.Addr]int64)}
+func NewBudget(total, perClient int64) *Budget {
+	return &Budget{total: total, each: perClient, clients: make(map[netip.Addr]int64)}
 }
 
 // Take reserves n bytes for a client, and reports whether they were available.
@@ -201,15 +210,17 @@ func (b *Budget) Take(client netip.Addr, n int) bool { return b.reserve(client, 
 func (b *Budget) reserve(client netip.Addr, n int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	has := b.clients[client]
+
+	used := b.clients[client]
 	switch {
-	case has+int64(n) > b.each:
+	case used+int64(n) > b.each:
 		return ErrShareExhausted
 	case b.held+int64(n) > b.total:
 		return ErrNoMemory
 	}
+
 	b.held += int64(n)
-	b.clients[client] = has + int64(n)
+	b.clients[client] = used + int64(n)
 	return nil
 }
 
@@ -282,6 +293,7 @@ type Memory struct {
 func (m *Memory) take() []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if len(m.warm) == 0 {
 		if len(m.cold) == 0 {
 			m.cold = moreMemory(m.cold, m.size)

@@ -63,13 +63,26 @@ type Control struct {
 // NewServer returns a Control for a client's connection. The window argument is the connection's total window,
 // and spare is how many of those bytes are available to fast streams.
 func NewServer(window, spare int, m Memory) *Control {
-	return &Control{memory: m, opening: window - initialWindow, spare: spare, extra: map[uint32]int{}, received: frames{skip: len(preface)}}
+	return &Control{
+		memory:   m,
+		opening:  window - initialWindow,
+		spare:    spare,
+		extra:    map[uint32]int{},
+		received: frames{skip: len(preface)},
+	}
 }
 
 // NewClient returns a Control for a backend connection. The window argument is the number of bytes that
 // net/http adds to the connection's initial window.
 func NewClient(window, spare int, m Memory) *Control {
-	return &Control{memory: m, opening: window, spare: spare, extra: map[uint32]int{}, client: true, written: frames{skip: len(preface)}}
+	return &Control{
+		memory:  m,
+		opening: window,
+		spare:   spare,
+		extra:   map[uint32]int{},
+		client:  true,
+		written: frames{skip: len(preface)},
+	}
 }
 
 const (
@@ -85,6 +98,7 @@ func (c *Control) Received(p []byte) {
 		if f == nil {
 			return
 		}
+
 		switch f.kind() {
 		case data:
 			c.mu.Lock()
@@ -106,29 +120,33 @@ func (c *Control) Received(p []byte) {
 // Sent inspects bytes that are about to be written and returns the bytes to write instead, which are valid
 // until the next call.
 func (c *Control) Sent(p []byte) []byte {
-	rest, copied := p, false
-	own := func() { // p belongs to the caller, so copy it before modifying it
+	rest := p
+	copied := false
+	copyOnce := func() { // p belongs to the caller, so copy it before modifying it
 		if !copied {
-			p, copied = append([]byte(nil), p...), true
+			p = append([]byte(nil), p...)
+			copied = true
 		}
 	}
+
 	for {
 		f := c.written.next(&rest)
 		if f == nil {
 			return p
 		}
+
 		at := len(p) - len(rest) // the offset just after f
 		switch f.kind() {
 		case settings:
 			if !c.told && at+f.length() <= len(p) {
 				c.told = true
-				own()
+				copyOnce()
 				setWindow(p[at:][:f.length()])
 			}
 		case windowUpdate:
 			if more := c.update(f, at); more > 0 {
-				own()
-				putIncrement(p[at-4:], f.increment()+more)
+				copyOnce()
+				putIncrement(p[at-incrementLen:], f.increment()+more)
 			}
 		case headers:
 			if c.client {
@@ -158,6 +176,7 @@ func (c *Control) Written() {
 func (c *Control) Watch(ended func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if _, open := c.extra[c.latest]; !open || c.ended {
 		go ended() // the caller may hold a lock
 		return
@@ -184,12 +203,14 @@ func (c *Control) update(f *head, at int) (more int) {
 		c.count(-f.increment())
 		return 0
 	}
+
 	extra, known := c.extra[f.stream()]
 	// A stream that is read as fast as it arrives doubles its window every round trip.
 	more = min(f.increment(), MostWindow-FirstWindow-extra, c.spare)
-	if !known || more <= 0 || at < 4 || !c.memory.Take(more) {
+	if !known || more <= 0 || at < incrementLen || !c.memory.Take(more) {
 		return 0
 	}
+
 	c.memory.Give(more) // the bytes are charged when they arrive
 	c.extra[f.stream()] = extra + more
 	c.spare -= more
@@ -201,7 +222,8 @@ func (c *Control) begin(stream uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if stream > c.latest {
-		c.latest, c.extra[stream] = stream, 0
+		c.latest = stream
+		c.extra[stream] = 0
 	}
 }
 
@@ -247,6 +269,7 @@ func (c *Control) End() {
 	watched := c.watched
 	c.watched = nil
 	c.mu.Unlock()
+
 	for _, ended := range watched {
 		ended()
 	}
@@ -269,17 +292,22 @@ type frames struct {
 }
 
 // head is a frame header, followed by the increment for a WINDOW_UPDATE.
-type head [headLen + 4]byte
+type head [headLen + incrementLen]byte
 
-const headLen = 9
+const (
+	headLen       = 9
+	incrementLen  = 4
+	reservedBit   = 1 << 31
+	flagEndStream = 0x1
+)
 
 func (h *head) length() int    { return int(h[0])<<16 | int(h[1])<<8 | int(h[2]) }
 func (h *head) kind() byte     { return h[3] }
-func (h *head) stream() uint32 { return binary.BigEndian.Uint32(h[5:]) &^ (1 << 31) }
-func (h *head) increment() int { return int(binary.BigEndian.Uint32(h[headLen:]) &^ (1 << 31)) }
+func (h *head) stream() uint32 { return binary.BigEndian.Uint32(h[5:]) &^ reservedBit }
+func (h *head) increment() int { return int(binary.BigEndian.Uint32(h[headLen:]) &^ reservedBit) }
 
 // ends reports whether the frame has END_STREAM set.
-func (h *head) ends() bool { return h.kind() <= headers && h[4]&1 != 0 }
+func (h *head) ends() bool { return h.kind() <= headers && h[4]&flagEndStream != 0 }
 
 // next consumes p up to the end of the next frame header and returns that header, or nil if p runs out first.
 func (f *frames) next(p *[]byte) *head {
@@ -290,6 +318,7 @@ func (f *frames) next(p *[]byte) *head {
 			*p = (*p)[n:]
 			continue
 		}
+
 		want := headLen
 		if f.have >= headLen {
 			want = len(f.head)
@@ -297,9 +326,14 @@ func (f *frames) next(p *[]byte) *head {
 		n := copy(f.head[f.have:want], *p)
 		f.have += n
 		*p = (*p)[n:]
-		if f.have < want || want == headLen && f.head.kind() == windowUpdate && f.head.length() == 4 {
+		if f.have < want {
 			continue
 		}
+		needsIncrement := want == headLen && f.head.kind() == windowUpdate && f.head.length() == incrementLen
+		if needsIncrement {
+			continue
+		}
+
 		f.skip = f.head.length() - (want - headLen)
 		f.have = 0
 		return &f.head

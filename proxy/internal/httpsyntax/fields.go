@@ -61,8 +61,8 @@ func Split(line []byte) (header.Field, error) {
 
 // Fields appends a header block's fields to list, using Split. It stops at the empty line, or once the length
 // of the list exceeds the given maximum. The seen result is the union of the fields' traits.
-func Fields(list header.List, block []byte, most int) (all header.List, seen header.Traits, err error) {
-	for len(block) > 0 && len(list) <= most {
+func Fields(list header.List, block []byte, maxFields int) (all header.List, seen header.Traits, err error) {
+	for len(block) > 0 && len(list) <= maxFields {
 		line, rest, err := Line(block)
 		if err != nil {
 			return list, seen, err
@@ -70,11 +70,13 @@ func Fields(list header.List, block []byte, most int) (all header.List, seen hea
 		if len(line) == 0 {
 			break
 		}
+
 		f, err := Split(line)
 		if err != nil {
 			return list, seen, err
 		}
-		list, block = append(list, f), rest
+		list = append(list, f)
+		block = rest
 		seen |= f.Traits
 	}
 	return list, seen, nil
@@ -107,7 +109,7 @@ func BodyLength(fields header.List) (length int64, err error) {
 // IsText reports whether b has no control characters other than tabs.
 func IsText(b []byte) bool {
 	for _, c := range b {
-		if c < ' ' && c != '\t' || c == 0x7f {
+		if (c < ' ' && c != '\t') || c == 0x7f {
 			return false
 		}
 	}

@@ -36,7 +36,9 @@ const (
 )
 
 // MalformedBodies lists the Malformed errors that Framing.Parse can return.
-var MalformedBodies = []Malformed{badSize, hugeSize, badLineEnd, badExtension, longExt, badChunkEnd, badTrailer, badValue, wasteful}
+var MalformedBodies = []Malformed{
+	badSize, hugeSize, badLineEnd, badExtension, longExt, badChunkEnd, badTrailer, badValue, wasteful,
+}
 
 // Limits holds the limits for one body, in bytes.
 type Limits struct {
@@ -99,9 +101,14 @@ func (f *Framing) Start(length int64, limits Limits) {
 	case length == Chunked:
 		f.chunked = true
 	case length == Open:
-		f.open, f.state, f.left, f.total = true, inData, math.MaxInt64, math.MaxInt64
+		f.open = true
+		f.state = inData
+		f.left = math.MaxInt64
+		f.total = math.MaxInt64
 	case length > 0:
-		f.state, f.left, f.total = inData, length, length
+		f.state = inData
+		f.left = length
+		f.total = length
 	default:
 		f.state = ended
 	}
@@ -123,7 +130,9 @@ func (f *Framing) Sized() bool { return !f.chunked && !f.open }
 // End ends an Open body. It returns false for any other kind.
 func (f *Framing) End() bool {
 	if f.open && f.state == inData {
-		f.state, f.total, f.left = ended, f.Taken(), 0
+		f.total = f.Taken()
+		f.left = 0
+		f.state = ended
 	}
 	return f.open
 }
@@ -180,14 +189,17 @@ func (f *Framing) step(c byte) error {
 		if f.trailers > f.limits.Trailers {
 			return ErrTrailers
 		}
-		if f.limits.Keep && f.state != endLF && !(f.state == trailerStart && c == '\r') {
+		inFinalLine := f.state == endLF || (f.state == trailerStart && c == '\r')
+		if f.limits.Keep && !inFinalLine {
 			f.kept = append(f.kept, c)
 		}
 		return f.stepTrailer(c)
 	case f.state == dataCR && c == '\r':
 		f.state = dataLF
 	case f.state == dataLF && c == '\n':
-		f.state, f.digits, f.line = inSize, 0, 0
+		f.state = inSize
+		f.digits = 0
+		f.line = 0
 	default:
 		return badChunkEnd
 	}
@@ -203,7 +215,8 @@ func (f *Framing) stepSize(c byte) error {
 			if f.left > math.MaxInt64>>4 || f.digits == maxDigits {
 				return hugeSize
 			}
-			f.left, f.digits = f.left<<4|int64(v), f.digits+1
+			f.left = f.left<<4 | int64(v)
+			f.digits = f.digits + 1
 		case f.digits == 0:
 			return badSize
 		case c == ';':
@@ -215,6 +228,7 @@ func (f *Framing) stepSize(c byte) error {
 		default:
 			return badSize
 		}
+
 	case inExtension:
 		switch {
 		case c == '\r':
@@ -226,6 +240,7 @@ func (f *Framing) stepSize(c byte) error {
 		case f.line-f.digits > maxExtension:
 			return longExt
 		}
+
 	default:
 		if c != '\n' {
 			return badLineEnd
@@ -244,6 +259,7 @@ func (f *Framing) beginChunk() error {
 	if f.left > f.limits.Body-f.total {
 		return ErrTooLarge
 	}
+
 	f.total += f.left
 	f.waste = max(0, f.waste+int64(f.line)-usualLine-2*f.left)
 	if f.limits.Waste > 0 && f.waste > f.limits.Waste {
@@ -263,23 +279,26 @@ func (f *Framing) stepTrailer(c byte) error {
 		}
 		f.state = inName
 		return checkName(c)
+
 	case inName:
 		if c == ':' {
 			f.state = inValue
 			return nil
 		}
 		return checkName(c)
+
 	case inValue:
 		switch {
 		case c == '\r':
 			f.state = valueLF
 		case c == '\n':
 			return badLineEnd
-		case c < ' ' && c != '\t' || c == 0x7f:
+		case (c < ' ' && c != '\t') || c == 0x7f:
 			return badValue
 		}
 		return nil
 	}
+
 	if c != '\n' {
 		return badLineEnd
 	}

@@ -65,10 +65,12 @@ func Start(c Credential, t Target) *Watch {
 	if c.Verifier == nil {
 		return nil
 	}
+
 	w := watches.Get().(*Watch)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.credential, w.target = c, t
+	w.credential = c
+	w.target = t
 	if w.timer == nil {
 		w.timer = time.AfterFunc(interval, w.tick)
 	} else {
@@ -124,9 +126,11 @@ func (w *Watch) Stop() {
 	if w == nil {
 		return
 	}
+
 	w.mu.Lock()
 	w.timer.Stop()
-	w.credential, w.target = Credential{}, nil
+	w.credential = Credential{}
+	w.target = nil
 	w.revoked.Store(nil)
 	w.mu.Unlock()
 	watches.Put(w)

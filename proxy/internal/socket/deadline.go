@@ -35,7 +35,7 @@ type deadline struct {
 	set func(time.Time) error
 
 	mu sync.Mutex
-	// The by field is the real deadline. timer is the deadline that the runtime knows, which is never later.
+	// The at field is the real deadline. timer is the deadline that the runtime knows, which is never later.
 	// Zero means no deadline.
 	by, timer time.Time
 	// missed is the last deadline that expired, and overdue counts the bytes transferred after it.
@@ -46,8 +46,12 @@ type deadline struct {
 func (d *deadline) change(t time.Time) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	d.by = t
-	if t.IsZero() || !d.timer.IsZero() && !t.Before(d.timer) {
+	if t.IsZero() {
+		return nil
+	}
+	if timerFiresFirst := !d.timer.IsZero() && !t.Before(d.timer); timerFiresFirst {
 		return nil
 	}
 	d.timer = t
@@ -60,6 +64,7 @@ func (d *deadline) early(err error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		return false
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.by.IsZero() && !time.Now().Before(d.by) {
@@ -79,14 +84,17 @@ func (d *deadline) lastChance(err error, attempt func() (n int, done bool)) erro
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		return err
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.missed.Equal(d.by) {
-		d.missed, d.overdue = d.by, 0
+		d.missed = d.by
+		d.overdue = 0
 	}
 	if d.by.Equal(Interrupt) || d.overdue >= maxOverdue {
 		return err
 	}
+
 	n, done := attempt()
 	d.overdue += n
 	if !done {

@@ -55,9 +55,14 @@ func New(c net.Conn) net.Conn {
 	if err != nil {
 		return c
 	}
+
 	s := &Conn{tcp: tcp, raw: raw}
-	s.readBy.set, s.writeBy.set = tcp.SetReadDeadline, tcp.SetWriteDeadline
-	s.in.step, s.in.look, s.out.step = s.receive, s.peek, s.send // method values allocate, so create them once
+	s.readBy.set = tcp.SetReadDeadline
+	s.writeBy.set = tcp.SetWriteDeadline
+	// Method values allocate, so create them once.
+	s.in.step = s.receive
+	s.in.look = s.peek
+	s.out.step = s.send
 	return s
 }
 
@@ -100,62 +105,68 @@ var ErrSpoken = errors.New("the peer sent data or closed the connection while it
 func (c *Conn) Ask(request, p []byte) (n int, unsent []byte, err error) {
 	c.in.Lock()
 	defer c.in.Unlock()
-	c.in.p, c.in.request = p, request
+	c.in.p = p
+	c.in.request = request
 	n, err = c.read()
-	unsent, c.in.request = c.in.request, nil
+	unsent = c.in.request
+	c.in.request = nil
 	return n, unsent, err
 }
 
 // read calls receive until there is a result. The caller holds in.Mutex.
 func (c *Conn) read() (int, error) {
-	t := &c.in
-	t.n, t.err = 0, nil
-	err := c.raw.Read(t.step)
+	in := &c.in
+	in.n = 0
+	in.err = nil
+	err := c.raw.Read(in.step)
 	for err != nil && c.readBy.early(err) {
-		err = c.raw.Read(t.step)
+		err = c.raw.Read(in.step)
 	}
-	if err != nil && len(t.request) == 0 { // a request is not sent once it is too late for the response
+	if err != nil && len(in.request) == 0 { // a request is not sent once it is too late for the response
 		err = c.readBy.lastChance(err, func() (int, bool) {
-			done := c.try(t.step)
-			return t.n, done
+			done := c.try(in.step)
+			return in.n, done
 		})
 	}
-	t.p = nil
+
+	in.p = nil
 	if err == nil {
-		err = t.err
+		err = in.err
 	}
-	return t.n, c.failed("read", err)
+	return in.n, c.failed("read", err)
 }
 
 // receive makes one read attempt. It returns false to be called again when the socket is readable.
 func (c *Conn) receive(fd uintptr) bool {
-	t := &c.in
-	if t.late != nil {
-		t.p = t.late.Take()
+	in := &c.in
+	if in.late != nil {
+		in.p = in.late.Take()
 	}
-	n, err := receive(fd, t.p, false)
-	if len(t.request) > 0 {
+	n, err := receive(fd, in.p, false)
+
+	if len(in.request) > 0 {
 		if err != syscall.EAGAIN {
-			t.err = ErrSpoken
+			in.err = ErrSpoken
 			return true
 		}
-		if t.request, err = sendAll(fd, t.request); err != 0 {
-			t.err = c.failed("write", err)
+		if in.request, err = sendAll(fd, in.request); err != 0 {
+			in.err = c.failed("write", err)
 		}
-		return len(t.request) > 0 // otherwise wait for the response
+		return len(in.request) > 0 // otherwise wait for the response
 	}
+
 	if err == syscall.EAGAIN {
-		if t.late != nil {
-			t.late.Drop()
+		if in.late != nil {
+			in.late.Drop()
 		}
 		return false
 	}
-	t.n = n
+	in.n = n
 	switch {
 	case err != 0:
-		t.err = err
+		in.err = err
 	case n == 0:
-		t.err = io.EOF
+		in.err = io.EOF
 	}
 	return true
 }
@@ -176,36 +187,39 @@ func (c *Conn) peek(fd uintptr) {
 
 // Write implements net.Conn.
 func (c *Conn) Write(p []byte) (int, error) {
-	t := &c.out
-	t.Lock()
-	defer t.Unlock()
-	t.p, t.err = p, nil
-	err := c.raw.Write(t.step)
+	out := &c.out
+	out.Lock()
+	defer out.Unlock()
+
+	out.p = p
+	out.err = nil
+	err := c.raw.Write(out.step)
 	for err != nil && c.writeBy.early(err) {
-		err = c.raw.Write(t.step)
+		err = c.raw.Write(out.step)
 	}
 	if err != nil {
 		err = c.writeBy.lastChance(err, func() (int, bool) {
-			before := len(t.p)
-			done := c.try(t.step)
-			return before - len(t.p), done
+			before := len(out.p)
+			done := c.try(out.step)
+			return before - len(out.p), done
 		})
 	}
+
 	if err == nil {
-		err = t.err
+		err = out.err
 	}
-	n := len(p) - len(t.p)
-	t.p = nil
+	n := len(p) - len(out.p)
+	out.p = nil
 	return n, c.failed("write", err)
 }
 
 // send makes one write attempt. It returns false to be called again when the socket is writable.
 func (c *Conn) send(fd uintptr) bool {
-	t := &c.out
-	rest, err := sendAll(fd, t.p)
-	t.p = rest
+	out := &c.out
+	rest, err := sendAll(fd, out.p)
+	out.p = rest
 	if err != 0 {
-		t.err = err
+		out.err = err
 	}
 	return len(rest) == 0 || err != 0
 }

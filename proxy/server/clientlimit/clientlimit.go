@@ -58,52 +58,54 @@ const (
 
 // Enter counts a new connection, or returns the reason for rejecting it. The per-client limit doesn't apply to
 // exempt clients or unknown addresses.
-func (s *Clients) Enter(ip netip.Addr, exempt bool) (who *Use, rejected string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.conns >= s.maxConns {
+func (c *Clients) Enter(ip netip.Addr, exempt bool) (use *Use, rejected string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.conns >= c.maxConns {
 		return nil, Full
 	}
-	who = s.add(ip, exempt)
-	if who == nil {
+	use = c.add(ip, exempt)
+	if use == nil {
 		return nil, TooMany
 	}
-	s.conns++
-	return who, ""
+	c.conns++
+	return use, ""
 }
 
 // add counts a connection for a client. It returns nil if the client is at its limit.
-func (s *Clients) add(ip netip.Addr, exempt bool) *Use {
-	who := s.hold(ip)
-	if who.key.IsValid() && who.conns >= s.maxConnsEach && !exempt {
-		s.drop(who)
+func (c *Clients) add(ip netip.Addr, exempt bool) *Use {
+	use := c.hold(ip)
+	if use.key.IsValid() && use.conns >= c.maxConnsEach && !exempt {
+		c.drop(use)
 		return nil
 	}
-	who.conns++
-	return who
+	use.conns++
+	return use
 }
 
 // Move transfers a connection to another client. If that client is at its limit, nothing changes and ok is
 // false.
-func (s *Clients) Move(from *Use, to netip.Addr, exempt bool) (who *Use, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	who = s.add(to, exempt)
-	if who == nil {
+func (c *Clients) Move(from *Use, to netip.Addr, exempt bool) (use *Use, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	use = c.add(to, exempt)
+	if use == nil {
 		return from, false
 	}
 	from.conns--
-	s.drop(from)
-	return who, true
+	c.drop(from)
+	return use, true
 }
 
 // Leave stops counting a connection.
-func (s *Clients) Leave(who *Use) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.conns--
-	who.conns--
-	s.drop(who)
+func (c *Clients) Leave(use *Use) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.conns--
+	use.conns--
+	c.drop(use)
 }
 
 // Request is an in-flight request, which counts against its client's limit until End is called. The zero value
@@ -120,79 +122,82 @@ func (u *Use) Begin() Request {
 }
 
 // Begin counts a request that comes through a trusted proxy.
-func (s *Clients) Begin(ip netip.Addr) Request {
-	s.mu.Lock()
-	use := s.hold(ip)
-	s.mu.Unlock()
+func (c *Clients) Begin(ip netip.Addr) Request {
+	c.mu.Lock()
+	use := c.hold(ip)
+	c.mu.Unlock()
 	use.requests.Add(1)
-	return Request{use, s}
+	return Request{use, c}
 }
 
 // InFlight returns the client's number of in-flight requests.
-func (c Request) InFlight() int64 { return c.use.requests.Load() }
+func (r Request) InFlight() int64 { return r.use.requests.Load() }
 
 // Key returns the address that identifies the client.
 func (u *Use) Key() netip.Addr { return u.key }
 
 // Key returns the address that identifies the client.
-func (c Request) Key() netip.Addr { return c.use.key }
+func (r Request) Key() netip.Addr { return r.use.key }
 
-// End stops counting the request and resets c to the zero value.
-func (c *Request) End() {
-	use, of := c.use, c.of
-	*c = (Request{})
+// End stops counting the request and resets r to the zero value.
+func (r *Request) End() {
+	use := r.use
+	clients := r.of
+	*r = (Request{})
 	if use == nil {
 		return
 	}
+
 	use.requests.Add(-1)
-	if of != nil {
-		of.mu.Lock()
-		of.drop(use)
-		of.mu.Unlock()
+	if clients != nil {
+		clients.mu.Lock()
+		clients.drop(use)
+		clients.mu.Unlock()
 	}
 }
 
 // Known returns the number of tracked clients and their total connections.
-func (s *Clients) Known() (clients, conns int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.by), s.conns
+func (c *Clients) Known() (clients, conns int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.by), c.conns
 }
 
 // Connections returns a client's number of connections.
-func (s *Clients) Connections(ip netip.Addr) int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if use := s.by[clientKey(ip)]; use != nil {
+func (c *Clients) Connections(ip netip.Addr) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if use := c.by[clientKey(ip)]; use != nil {
 		return use.conns
 	}
 	return 0
 }
 
 // hold finds or creates a client's entry and takes a reference, which drop releases.
-func (s *Clients) hold(ip netip.Addr) *Use {
+func (c *Clients) hold(ip netip.Addr) *Use {
 	key := clientKey(ip)
-	who := s.by[key]
-	if who == nil {
-		if last := len(s.free) - 1; last >= 0 {
-			who, s.free = s.free[last], s.free[:last]
+	use := c.by[key]
+	if use == nil {
+		if last := len(c.free) - 1; last >= 0 {
+			use = c.free[last]
+			c.free = c.free[:last]
 		} else {
-			who = new(Use)
+			use = new(Use)
 		}
-		who.key = key
-		s.by[key] = who
+		use.key = key
+		c.by[key] = use
 	}
-	who.refs++
-	return who
+	use.refs++
+	return use
 }
 
-func (s *Clients) drop(who *Use) {
-	who.refs--
-	if who.refs > 0 {
+func (c *Clients) drop(use *Use) {
+	use.refs--
+	if use.refs > 0 {
 		return
 	}
-	delete(s.by, who.key)
-	if len(s.free) < maxFree && who.requests.Load() == 0 {
-		s.free = append(s.free, who)
+	delete(c.by, use.key)
+	if len(c.free) < maxFree && use.requests.Load() == 0 {
+		c.free = append(c.free, use)
 	}
 }

@@ -2,12 +2,10 @@ package http1
 
 import (
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -74,7 +72,7 @@ type clientConn struct {
 	// early is the response byte that Look sent ahead, or 0.
 	early byte
 
-	// doing is the connection's state: one of the constants busy, resting, waking and woken.
+	// doing is the connection's state: stateBusy, stateIdle, stateWaking or stateWoken.
 	doing atomic.Uint32
 	// since is when the connection last became idle, in Unix nanoseconds.
 	since  atomic.Int64
@@ -101,7 +99,8 @@ func newConn(c net.Conn, l *listener) *clientConn {
 var unknownAddress = []byte("unknown")
 
 func (c *clientConn) setAddress(ip netip.Addr) {
-	c.peer.Address, c.peer.Text = ip, ip.AppendTo(nil)
+	c.peer.Address = ip
+	c.peer.Text = ip.AppendTo(nil)
 }
 
 // Write writes p, blocking for as long as the client keeps making progress.
@@ -130,8 +129,10 @@ func (c *clientConn) writePaced(to net.Conn, p []byte) (written int, err error) 
 		n, err := to.Write(p[written:])
 		c.readPace.Note(n, time.Since(start))
 		written += n
-		late := errors.Is(err, os.ErrDeadlineExceeded)
-		if err != nil && !(late && n > 0) || written == len(p) {
+
+		slowButReading := n > 0 && isLate(err)
+		failed := err != nil && !slowButReading
+		if failed || written == len(p) {
 			return written, c.record.Unsent(len(p)-written, err)
 		}
 	}
@@ -170,9 +171,11 @@ func (c *clientConn) Close() error {
 	if c.handed.Load() {
 		return nil
 	}
+
 	c.once.Do(func() {
 		defer c.contain(&c.err, func() { _ = bottom(c.Conn).Close() })
 		defer c.listener.forget(c)
+
 		if c.outlived.Load() {
 			c.endUpload()
 		}
@@ -180,6 +183,7 @@ func (c *clientConn) Close() error {
 		if c.outlived.Load() {
 			c.dropBuffer()
 		}
+
 		if c.unreadBody.Load() {
 			drainBody(c.Conn, &c.listener.server.draining)
 		} else if c.linger.Load() {
@@ -217,19 +221,21 @@ func drainBody(c net.Conn, stopping *atomic.Bool) {
 	if closeWrite(c) != nil {
 		return
 	}
+
 	c = bottom(c) // there is no need to decrypt
 	buf := make([]byte, 16<<10)
 	begun := time.Now()
-	for now, heard := begun, begun; now.Sub(begun) < bodyLingerTime && now.Sub(heard) < bodyLingerIdle; now = time.Now() {
-		last := stopping.Load()
+	lastRead := begun
+	for now := begun; now.Sub(begun) < bodyLingerTime && now.Sub(lastRead) < bodyLingerIdle; now = time.Now() {
+		isLastRound := stopping.Load()
 		_ = c.SetReadDeadline(now.Add(stoppingLinger))
 		var err error
 		for err == nil && time.Since(now) < stoppingLinger {
 			if _, err = c.Read(buf); err == nil {
-				heard = time.Now()
+				lastRead = time.Now()
 			}
 		}
-		if last || err != nil && !isLate(err) {
+		if isLastRound || (err != nil && !isLate(err)) {
 			return
 		}
 	}
@@ -237,7 +243,8 @@ func drainBody(c net.Conn, stopping *atomic.Bool) {
 
 // RawResponse serializes an error as an HTTP/1.1 response, for clients whose request was never read.
 func RawResponse(e *apierror.Sealed, id, date []byte) []byte {
-	return fmt.Appendf(nil, "HTTP/1.1 %d %s\r\nContent-Length: %d\r\nContent-Type: %s\r\nX-Request-Id: %s\r\nDate: %s\r\nConnection: close\r\n\r\n%s",
+	return fmt.Appendf(nil, "HTTP/1.1 %d %s\r\nContent-Length: %d\r\nContent-Type: %s\r\n"+
+		"X-Request-Id: %s\r\nDate: %s\r\nConnection: close\r\n\r\n%s",
 		e.Status, http.StatusText(e.Status), len(e.Body), apierror.ContentType, id, date, e.Body)
 }
 
@@ -278,6 +285,7 @@ func (c *clientConn) probe() (left bool, again time.Duration) {
 	default:
 		return false, 0
 	}
+
 	c.lingerOnClose() // the TLS close_notify alert is still unread
 	if _, err := c.send([]byte{c.early}); err != nil {
 		return true, 0

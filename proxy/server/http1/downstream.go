@@ -24,7 +24,8 @@ func (c *clientConn) begin(ctx *fasthttp.RequestCtx) {
 	c.unserved = false
 	c.readPace = body.Pace{Timeout: c.listener.server.cfg.WriteTimeout}
 	c.record.Begin()
-	c.chunked, c.closes = false, false
+	c.chunked = false
+	c.closes = false
 }
 
 // done runs after the handler and before fasthttp writes the response.
@@ -50,36 +51,38 @@ func (c *clientConn) Old() bool { return !c.ctx.Request.Header.IsHTTP11() }
 
 // ReadHead implements server.Downstream.
 func (c *clientConn) ReadHead(h *httpreq.Head) error {
-	most := c.listener.server.cfg.MaxHeaderFields
-	var m connOptions
+	maxFields := c.listener.server.cfg.MaxHeaderFields
+	var opts connOptions
 	var err error
 	if c.rejection != nil {
 		err = c.rejection
 	} else {
-		m, err = readHead(c.present(), h, most)
+		opts, err = readHead(c.present(), h, maxFields)
 	}
 	if err != nil {
-		salvage(c.present(), h, most)
+		salvage(c.present(), h, maxFields)
 		return err
 	}
-	c.closes, c.trailers = m.closes, m.trailers
-	c.beginBody(h.Length, m.expectant, len(h.Announced) > 0)
+
+	c.closes = opts.closes
+	c.trailers = opts.trailers
+	c.beginBody(h.Length, opts.expectant, len(h.Announced) > 0)
 	return nil
 }
 
 // LimitBody implements server.Downstream.
-func (c *clientConn) LimitBody(most int64) { c.body.Limit(most) }
+func (c *clientConn) LimitBody(limit int64) { c.body.Limit(limit) }
 
 // ReadBody implements server.Downstream. A short body stays in the connection's buffer, a longer one is
 // buffered up to a limit, and anything larger is streamed. A body of unknown length also starts streaming as
-// soon as the client pauses, unless room.Wait is set.
-func (c *clientConn) ReadBody(into *upstream.Request, account body.Account, room *server.BodyBuffer) error {
+// soon as the client pauses, unless buf.Wait is set.
+func (c *clientConn) ReadBody(req *upstream.Request, account body.Account, buf *server.BodyBuffer) error {
 	r := &c.body
 	for n := r.Rest(); n >= 0 && n <= c.bodyRoom(); {
 		if whole, ok := r.Window(); ok {
-			room.Window[0] = whole
+			buf.Window[0] = whole
 			if len(whole) > 0 {
-				into.Body = room.Window[:]
+				req.Body = buf.Window[:]
 			}
 			return nil
 		}
@@ -87,20 +90,25 @@ func (c *clientConn) ReadBody(into *upstream.Request, account body.Account, room
 			return err
 		}
 	}
+
 	cfg := &c.listener.server.cfg
 	length := r.Rest()
-	if !room.Wait && (length < 0 || length > int64(cfg.BodyBuffer)) {
+	if !buf.Wait && (length < 0 || length > int64(cfg.BodyBuffer)) {
 		c.hold = time.Now().Add(holdTime)
 	}
-	err := room.Held.Collect(cfg.Bodies, account, r, cmp.Or(room.Most, cfg.BodyBuffer))
+	err := buf.Held.Collect(cfg.Bodies, account, r, cmp.Or(buf.Most, cfg.BodyBuffer))
 	c.hold = time.Time{}
+
 	switch err {
 	case io.EOF:
-		into.Body, into.Trailers = room.Held.Pieces, r.Trailers()
+		req.Body = buf.Held.Pieces
+		req.Trailers = r.Trailers()
 	case nil, body.ErrPause:
-		c.upload = body.NewUpload(c, r, room.Held)
-		into.Coming, into.Length = c.upload, length
-		room.Held, room.Begun = body.Held{}, room.Held.Pieces
+		c.upload = body.NewUpload(c, r, buf.Held)
+		req.Coming = c.upload
+		req.Length = length
+		buf.Begun = buf.Held.Pieces
+		buf.Held = body.Held{}
 	default:
 		return err
 	}
@@ -121,12 +129,12 @@ func (c *clientConn) EarlyHints(fields header.List) {
 }
 
 // Record implements server.Downstream.
-func (c *clientConn) Record(a *telemetry.Outcome) {
+func (c *clientConn) Record(outcome *telemetry.Outcome) {
 	c.streams = c.upload != nil
 	if !c.streams {
-		a.BytesIn = c.body.Received()
+		outcome.BytesIn = c.body.Received()
 	}
-	c.record.Respond(a)
+	c.record.Respond(outcome)
 }
 
 // settle handles a request body that was not fully read. A short remainder is discarded before the next
@@ -154,10 +162,10 @@ type bodySource clientConn
 const directRead = 2 << 10
 
 // beginBody prepares the body of the current request for reading.
-func (c *clientConn) beginBody(length int64, expectant, trailers bool) {
+func (c *clientConn) beginBody(length int64, expectsContinue, trailers bool) {
 	cfg := &c.listener.server.cfg
 	// A client that has started sending the body is not waiting for "100 Continue".
-	c.expectant = expectant && c.r == c.w
+	c.expectant = expectsContinue && c.r == c.w
 	c.bodyPace = body.Pace{Timeout: cfg.BodyTimeout}
 	c.body.Start((*bodySource)(c), length, body.Limits{Body: cfg.MaxBody, Trailers: cfg.MaxHeader, Keep: trailers})
 }
@@ -208,12 +216,14 @@ func (s *bodySource) receive(p []byte) (int, error) {
 			return 0, err
 		}
 	}
+
 	start := time.Now()
 	timeout := s.bodyPace.NextTimeout()
-	brief := false
+	mayPause := false
 	if !s.hold.IsZero() {
 		if left := s.hold.Sub(start); left < timeout {
-			timeout, brief = left, true
+			timeout = left
+			mayPause = true
 		}
 	}
 	if err := s.Conn.SetReadDeadline(start.Add(timeout)); err != nil {
@@ -222,14 +232,16 @@ func (s *bodySource) receive(p []byte) (int, error) {
 	if s.upload != nil && s.upload.Stopped() { // we may have just overwritten Halt's deadline
 		return 0, body.ErrStopped
 	}
+
 	n, err := s.Conn.Read(p)
-	if n > 0 || brief && isLate(err) {
+	paused := mayPause && isLate(err)
+	if n > 0 || paused {
 		s.bodyPace.Note(n, time.Since(start))
 	}
 	switch {
 	case n > 0:
 		return n, nil
-	case brief && isLate(err):
+	case paused:
 		s.hold = time.Now().Add(holdTime)
 		return 0, body.ErrPause
 	}

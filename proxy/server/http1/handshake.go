@@ -29,20 +29,25 @@ const challengeProtocol = "acme-tls/1"
 // prepare checks whether the peer is a trusted proxy, and wraps Conn for the PROXY protocol and TLS. It
 // performs no I/O.
 func (c *clientConn) prepare() {
-	p := c.listener.server
-	c.peer.Trusted = p.cfg.Trusted.Contains(c.peer.Address)
-	if p.cfg.ClientTLS == nil && !(p.cfg.ProxyProtocol && c.peer.Trusted) {
+	cfg := &c.listener.server.cfg
+	c.peer.Trusted = cfg.Trusted.Contains(c.peer.Address)
+	hasProxyHeader := cfg.ProxyProtocol && c.peer.Trusted
+	if cfg.ClientTLS == nil && !hasProxyHeader {
 		c.sock, _ = c.Conn.(*socket.Conn)
 	}
-	if p.cfg.ProxyProtocol && c.peer.Trusted {
+
+	if hasProxyHeader {
 		c.proxied = &proxyProtocolConn{Conn: c.Conn}
-		c.Conn, c.entering = c.proxied, true
+		c.Conn = c.proxied
+		c.entering = true
 	}
-	if p.cfg.ClientTLS != nil {
+	if cfg.ClientTLS != nil {
 		c.paced = &pacedConn{Conn: c.Conn, client: c}
 		c.paced.handshaking.Store(true)
-		c.secure = tls.Server(c.paced, p.cfg.ClientTLS())
-		c.Conn, c.peer.Scheme, c.entering = c.secure, "https", true
+		c.secure = tls.Server(c.paced, cfg.ClientTLS())
+		c.Conn = c.secure
+		c.peer.Scheme = "https"
+		c.entering = true
 	}
 }
 
@@ -53,6 +58,7 @@ func (c *clientConn) enter() bool {
 	if c.Conn.SetDeadline(time.Now().Add(c.listener.server.cfg.HeaderTimeout)) != nil {
 		return false
 	}
+
 	if c.proxied != nil {
 		addr, err := c.proxied.readHeader()
 		if err != nil {
@@ -63,6 +69,7 @@ func (c *clientConn) enter() bool {
 			c.rejection = apierror.TooManyConns
 		}
 	}
+
 	if c.secure != nil {
 		err := c.secure.Handshake()
 		c.paced.endHandshake()
@@ -136,6 +143,7 @@ func (p *pacedConn) change(working, handshaking bool) {
 		p.handshaking.Store(handshaking)
 	}
 	p.mu.Unlock()
+
 	if !changed {
 		return
 	}
@@ -261,20 +269,20 @@ type replayConn struct {
 }
 
 // Read implements net.Conn.
-func (b *replayConn) Read(p []byte) (int, error) {
-	if len(b.first) > 0 {
-		n := copy(p, b.first)
-		b.first = b.first[n:]
+func (r *replayConn) Read(p []byte) (int, error) {
+	if len(r.first) > 0 {
+		n := copy(p, r.first)
+		r.first = r.first[n:]
 		return n, nil
 	}
-	return b.Conn.Read(p)
+	return r.Conn.Read(p)
 }
 
 // Write implements net.Conn.
-func (b *replayConn) Write(p []byte) (int, error) { return b.client.writePaced(b.Conn, p) }
+func (r *replayConn) Write(p []byte) (int, error) { return r.client.writePaced(r.Conn, p) }
 
 // Close implements net.Conn.
-func (b *replayConn) Close() error {
-	defer b.client.over()
-	return b.Conn.Close()
+func (r *replayConn) Close() error {
+	defer r.client.over()
+	return r.Conn.Close()
 }

@@ -14,7 +14,7 @@ import (
 // buffer holds the bytes that a connection has received.
 type buffer struct{ b []byte }
 
-// smallBuffer is large enough for nearly every request head, and room is the minimum space left for a body
+// smallBuffer is large enough for nearly every request head, and minBodyRoom is the minimum space left for a body
 // after the head. Both are in bytes.
 const (
 	smallBuffer = 4 << 10
@@ -26,10 +26,10 @@ const (
 type buffers struct{ small, large sync.Pool }
 
 func newBuffers(maxHeader int) *buffers {
-	of := func(size int) sync.Pool {
+	newPool := func(size int) sync.Pool {
 		return sync.Pool{New: func() any { return &buffer{make([]byte, size)} }}
 	}
-	return &buffers{of(smallBuffer), of(max(smallBuffer, maxHeader) + 2*room)}
+	return &buffers{small: newPool(smallBuffer), large: newPool(max(smallBuffer, maxHeader) + 2*room)}
 }
 
 func (p *buffers) put(b *buffer) {
@@ -45,11 +45,30 @@ var (
 	cutHead  = apierror.Malformed("the connection ended in the header")
 )
 
-// standIns holds the requests that fasthttp reads instead of the real ones. The first index is 1 for HTTP/1.0,
-// which affects the response's Connection header. The second is 1 for HEAD, whose response has no body.
-var standIns = [2][2][]byte{
-	{[]byte("GET / HTTP/1.1\r\nHost: h\r\n\r\n"), []byte("HEAD / HTTP/1.1\r\nHost: h\r\n\r\n")},
-	{[]byte("GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n"), []byte("HEAD / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")},
+// The stand-ins are the requests that fasthttp reads instead of the real ones.
+var (
+	standInGet11  = []byte("GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+	standInHead11 = []byte("HEAD / HTTP/1.1\r\nHost: h\r\n\r\n")
+	standInGet10  = []byte("GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
+	standInHead10 = []byte("HEAD / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
+)
+
+// standInFor returns the stand-in for a request head. HTTP/1.0 affects the response's Connection header, and the
+// response to HEAD has no body.
+func standInFor(head []byte) []byte {
+	requestLine, _, _ := bytes.Cut(head, []byte("\r\n"))
+	isHTTP10 := bytes.HasSuffix(requestLine, []byte(" HTTP/1.0"))
+	isHead := bytes.HasPrefix(head, []byte("HEAD "))
+
+	switch {
+	case isHTTP10 && isHead:
+		return standInHead10
+	case isHTTP10:
+		return standInGet10
+	case isHead:
+		return standInHead11
+	}
+	return standInGet11
 }
 
 // Read waits for the next request and returns its stand-in to fasthttp. Returning io.EOF makes fasthttp close
@@ -64,16 +83,9 @@ func (c *clientConn) Read(p []byte) (n int, err error) {
 			return 0, io.EOF
 		}
 		c.unserved = true
-		head := c.present()
-		old, bare := 0, 0
-		if first, _, _ := bytes.Cut(head, []byte("\r\n")); bytes.HasSuffix(first, []byte(" HTTP/1.0")) {
-			old = 1
-		}
-		if bytes.HasPrefix(head, []byte("HEAD ")) {
-			bare = 1
-		}
-		c.stand = standIns[old][bare]
+		c.stand = standInFor(c.present())
 	}
+
 	n = copy(p, c.stand)
 	c.stand = c.stand[n:]
 	return n, nil
@@ -89,9 +101,12 @@ func (c *clientConn) next() bool {
 	if !c.leaveBody() {
 		return false
 	}
-	c.scan, c.rejection = scanner{}, nil
+
+	c.scan = scanner{}
+	c.rejection = nil
 	c.body.Start(nil, 0, body.Limits{}) // a rejected head has no body
 	c.arrange()
+
 	if c.entering {
 		c.entering = false
 		if !c.enter() {
@@ -108,40 +123,48 @@ func (c *clientConn) next() bool {
 			return true
 		}
 	}
-	first := c.begun
+	return c.receiveHead()
+}
+
+// receiveHead reads until the buffer holds a request head. It has the same result as nextRequest.
+func (c *clientConn) receiveHead() bool {
+	isFirst := !c.begun
 	c.begun = true
 	cfg := &c.listener.server.cfg
 	wait := cfg.IdleTimeout
 	switch {
 	case c.peer.Trusted: // load balancers open connections before they need them
 		wait = cfg.TrustedIdleTimeout
-	case !first:
+	case isFirst:
 		wait = cfg.HeaderTimeout
 	}
+
 	armed := false // whether the header deadline has been set
 	for {
 		if c.w > 0 {
 			if done := c.look(cfg.MaxHeader); done {
-				if first || !c.beginsHTTP2() {
+				if !isFirst || !c.beginsHTTP2() {
 					return true
 				}
-				c.handOver(&replayConn{c.Conn, c, bytes.Clone(c.buf.b[c.scan.start:c.w])})
+				c.handOver(&replayConn{Conn: c.Conn, client: c, first: bytes.Clone(c.buf.b[c.scan.start:c.w])})
 				return false
 			}
 			wait = cfg.HeaderTimeout
 		}
+
 		if !armed && c.w > 0 {
 			if c.Conn.SetReadDeadline(time.Now().Add(wait)) != nil {
 				return false
 			}
 			armed = true
 		}
+
 		var n int
 		var err error
 		if c.w > 0 {
 			n, err = c.Conn.Read(c.buf.b[c.w:])
 		} else {
-			n, err = c.rest(wait, !first)
+			n, err = c.rest(wait, isFirst)
 		}
 		c.w += n
 		if n == 0 && err != nil {
@@ -267,7 +290,10 @@ func (i *idleConn) Drop() { (*clientConn)(i).dropBuffer() }
 func (c *clientConn) dropBuffer() {
 	if c.buf != nil {
 		c.listener.server.buffers.put(c.buf)
-		c.buf, c.r, c.w, c.head = nil, 0, 0, 0
+		c.buf = nil
+		c.r = 0
+		c.w = 0
+		c.head = 0
 		c.body.Start(nil, 0, body.Limits{})
 	}
 }
@@ -284,29 +310,30 @@ type scanner struct {
 // scan returns the offset after the head, or 0 if the head is incomplete. data must hold everything received so
 // far, starting from the same byte on every call. A bare LF, or a first byte that cannot start a method, is
 // reported as an error immediately.
-func (h *scanner) scan(data []byte) (end int, err error) {
+func (s *scanner) scan(data []byte) (end int, err error) {
 	for {
-		i := bytes.IndexByte(data[h.seen:], '\n')
+		i := bytes.IndexByte(data[s.seen:], '\n')
 		if i < 0 {
-			h.seen = len(data)
-			if h.firstLine == 0 && h.start < len(data) && !beginsMethod(data[h.start]) && data[h.start] != '\r' {
+			s.seen = len(data)
+			if s.firstLine == 0 && s.start < len(data) && !beginsMethod(data[s.start]) && data[s.start] != '\r' {
 				return 0, badRequestLine
 			}
 			return 0, nil
 		}
-		i += h.seen
+
+		i += s.seen
 		if i == 0 || data[i-1] != '\r' {
 			return 0, bareLF
 		}
-		empty := i-1 == h.line
-		h.seen, h.line = i+1, i+1
+		empty := i-1 == s.line
+		s.seen, s.line = i+1, i+1
 		switch {
-		case !empty && h.firstLine == 0 && !beginsMethod(data[h.start]):
+		case !empty && s.firstLine == 0 && !beginsMethod(data[s.start]):
 			return 0, badRequestLine
-		case !empty && h.firstLine == 0:
-			h.firstLine = i + 1
-		case empty && h.firstLine == 0:
-			h.start = i + 1
+		case !empty && s.firstLine == 0:
+			s.firstLine = i + 1
+		case empty && s.firstLine == 0:
+			s.start = i + 1
 		case empty:
 			return i + 1, nil
 		}

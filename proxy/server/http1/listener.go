@@ -39,7 +39,7 @@ type listener struct {
 	done, ending, ended chan struct{}
 	endOnce             sync.Once
 	err                 error
-	// away tracks the connections that are being rejected, and leaving is a semaphore that limits their number.
+	// rejecting tracks the connections that are being rejected, and the semaphore rejectSlots limits their number.
 	away    sync.WaitGroup
 	leaving chan struct{}
 
@@ -54,10 +54,18 @@ type listener struct {
 
 func newListener(ln net.Listener, s *Server) *listener {
 	return &listener{
-		Listener: ln, server: s, log: s.log,
-		connections: s.cfg.Metrics.Connections, pauses: s.cfg.Metrics.Pauses,
-		admitted: make(chan *clientConn), done: make(chan struct{}), ending: make(chan struct{}), ended: make(chan struct{}),
-		leaving: make(chan struct{}, maxLeaving), left: make(chan struct{}), conns: make(map[*clientConn]struct{}),
+		Listener:    ln,
+		server:      s,
+		log:         s.log,
+		connections: s.cfg.Metrics.Connections,
+		pauses:      s.cfg.Metrics.Pauses,
+		admitted:    make(chan *clientConn),
+		done:        make(chan struct{}),
+		ending:      make(chan struct{}),
+		ended:       make(chan struct{}),
+		leaving:     make(chan struct{}, maxLeaving),
+		left:        make(chan struct{}),
+		conns:       make(map[*clientConn]struct{}),
 	}
 }
 
@@ -83,7 +91,7 @@ func (l *listener) Accept() (net.Conn, error) {
 // new connections receive error 50301.
 func (l *listener) run() {
 	defer close(l.ended)
-	pause := minAcceptBackoff
+	backoff := minAcceptBackoff
 	for {
 		c, err := l.Listener.Accept()
 		switch {
@@ -96,15 +104,17 @@ func (l *listener) run() {
 			l.err = err
 			return
 		}
+
 		l.pauses.Inc()
-		l.warn("pausing new connections; raise the open file limit or lower --max-conns", keyError, err, keyMaxConns, l.server.cfg.MaxConns)
+		l.warn("pausing new connections; raise the open file limit or lower --max-conns",
+			keyError, err, keyMaxConns, l.server.cfg.MaxConns)
 		select {
 		case <-l.ending:
 			l.err = net.ErrClosed
 			return
-		case <-time.After(pause):
+		case <-time.After(backoff):
 		}
-		pause = min(2*pause, maxAcceptBackoff)
+		backoff = min(2*backoff, maxAcceptBackoff)
 	}
 }
 
@@ -145,8 +155,8 @@ func isExhaustion(err error) bool {
 func (l *listener) admit(c net.Conn) *clientConn {
 	cc := newConn(c, l)
 	cc.prepare()
-	who, rejected := l.server.cfg.Clients.Enter(cc.peer.Address, cc.peer.Trusted)
-	if who == nil {
+	client, rejected := l.server.cfg.Clients.Enter(cc.peer.Address, cc.peer.Trusted)
+	if client == nil {
 		select {
 		case <-l.done:
 			rejected = clientlimit.Stopping
@@ -155,7 +165,8 @@ func (l *listener) admit(c net.Conn) *clientConn {
 		l.turnAway(cc, rejected)
 		return nil
 	}
-	cc.peer.Client = who
+
+	cc.peer.Client = client
 	l.mu.Lock()
 	closed := l.closed
 	if !closed { // Shutdown does not wait for connections that come after Close
@@ -163,8 +174,9 @@ func (l *listener) admit(c net.Conn) *clientConn {
 		l.connections.Inc()
 	}
 	l.mu.Unlock()
+
 	if closed {
-		l.server.cfg.Clients.Leave(who)
+		l.server.cfg.Clients.Leave(client)
 		l.turnAway(cc, clientlimit.Stopping)
 		return nil
 	}
@@ -183,16 +195,19 @@ const stoppingLinger = 100 * time.Millisecond
 // briefly so that the client doesn't lose the response.
 func (l *listener) turnAway(c *clientConn, reason string) {
 	l.server.cfg.Metrics.TurnedAway.WithLabelValues(reason).Inc()
-	say, linger := apierror.Full, lingerTime
+	rejection := apierror.Full
+	linger := lingerTime
 	switch reason {
 	case clientlimit.Stopping: // Shutdown waits for this response
-		say, linger = apierror.NotReady, stoppingLinger
+		rejection = apierror.NotReady
+		linger = stoppingLinger
 	case clientlimit.TooMany:
-		say = apierror.TooManyConns
+		rejection = apierror.TooManyConns
 		l.warnOfClient(c)
 	default:
 		l.warn("rejecting connections: --max-conns reached", keyMaxConns, l.server.cfg.MaxConns)
 	}
+
 	select {
 	case l.leaving <- struct{}{}:
 	default:
@@ -205,10 +220,12 @@ func (l *listener) turnAway(c *clientConn, reason string) {
 		c.secure = tls.Server(c.paced, cfg)
 		c.Conn = c.secure
 	}
+
 	l.away.Go(func() {
 		defer c.contain(nil, nil)
 		defer func() { <-l.leaving }()
 		defer c.Conn.Close()
+
 		_ = c.Conn.SetDeadline(time.Now().Add(linger))
 		if c.paced != nil {
 			defer c.paced.endHandshake()
@@ -218,7 +235,7 @@ func (l *listener) turnAway(c *clientConn, reason string) {
 				return
 			}
 		}
-		if l.server.cfg.Rejected(c.Conn, c.peer.Text, say) == nil {
+		if l.server.cfg.Rejected(c.Conn, c.peer.Text, rejection) == nil {
 			drain(c.Conn, linger)
 		}
 	})
@@ -235,6 +252,7 @@ func (l *listener) rename(c *clientConn, ip netip.Addr) bool {
 		c.peer.Client, ok = l.server.cfg.Clients.Move(c.peer.Client, ip, trusted)
 	}
 	l.mu.Unlock()
+
 	c.peer.Trusted = trusted
 	c.setAddress(ip)
 	if !ok {
@@ -245,7 +263,8 @@ func (l *listener) rename(c *clientConn, ip netip.Addr) bool {
 }
 
 func (l *listener) warnOfClient(c *clientConn) {
-	l.warn("rejecting a client's connections: --max-conns-per-client reached", keyAddress, string(c.peer.Text), keyMaxEach, l.server.cfg.MaxConnsPerClient)
+	l.warn("rejecting a client's connections: --max-conns-per-client reached",
+		keyAddress, string(c.peer.Text), keyMaxEach, l.server.cfg.MaxConnsPerClient)
 }
 
 // failed counts and logs a connection that failed before its first request. A missing PROXY header is logged as
@@ -360,6 +379,7 @@ func (p *proxyProtocolConn) readHeader() (netip.Addr, error) {
 	if done, err := p.skipUnspecified(); done || err != nil {
 		return netip.Addr{}, err
 	}
+
 	h, err := proxyproto.Read(p.r)
 	if errors.Is(err, proxyproto.ErrNoProxyProtocol) {
 		return netip.Addr{}, errNoHeader
@@ -367,6 +387,7 @@ func (p *proxyProtocolConn) readHeader() (netip.Addr, error) {
 	if err != nil || h.Command.IsLocal() {
 		return netip.Addr{}, err
 	}
+
 	source, _, ok := h.TCPAddrs()
 	if !ok {
 		return netip.Addr{}, nil
@@ -399,14 +420,18 @@ func (p *proxyProtocolConn) skipUnspecified() (done bool, err error) {
 	if err != nil || first[0] != proxyproto.SIGV2[0] {
 		return false, unlessEOF(err)
 	}
+
 	const fixed = 16
 	head, err := p.r.Peek(fixed)
 	if err != nil {
 		return false, unlessEOF(err)
 	}
-	if !bytes.HasPrefix(head, proxyproto.SIGV2) || head[12] != byte(proxyproto.PROXY) || head[13] != byte(proxyproto.UNSPEC) {
+	command, family := head[12], head[13]
+	isUnspecified := command == byte(proxyproto.PROXY) && family == byte(proxyproto.UNSPEC)
+	if !bytes.HasPrefix(head, proxyproto.SIGV2) || !isUnspecified {
 		return false, nil
 	}
+
 	length := binary.BigEndian.Uint16(head[14:])
 	if length > proxyproto.MaxV2HeaderSize {
 		return false, proxyproto.ErrInvalidLength

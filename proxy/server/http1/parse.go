@@ -41,42 +41,45 @@ func ReadHead(text []byte, h *httpreq.Head, maxFields int) error {
 
 // readHead parses a request head strictly. fasthttp's parser joins folded lines, accepts a bare LF and allows
 // spaces in names, so a backend might interpret the same bytes as a different header or request.
-func readHead(text []byte, h *httpreq.Head, maxFields int) (m connOptions, err error) {
+func readHead(text []byte, h *httpreq.Head, maxFields int) (opts connOptions, err error) {
 	line, block, _ := bytes.Cut(text, crlf)
 	var version []byte
 	var ok bool
 	if h.Method, line, ok = bytes.Cut(line, space); !ok {
-		return m, badRequestLine
+		return opts, badRequestLine
 	}
 	if h.Target, version, ok = bytes.Cut(line, space); !ok {
-		return m, badRequestLine
+		return opts, badRequestLine
 	}
 	h.Old = string(version) == "HTTP/1.0"
 	if !h.Old && string(version) != "HTTP/1.1" {
-		return m, badVersion
+		return opts, badVersion
 	}
+
 	var seen header.Traits
 	if h.Fields, seen, err = httpsyntax.Fields(h.Fields, block, maxFields); err != nil {
-		return m, rejection(err)
+		return opts, rejection(err)
 	}
 	if seen&(header.ContentLength|header.TransferEncoding) != 0 {
-		if h.Length, err = httpsyntax.BodyLength(h.Fields); err != nil || h.Length == httpreq.Chunked && h.Old { // RFC 9112 6.1
-			return m, badFraming
+		h.Length, err = httpsyntax.BodyLength(h.Fields)
+		if err != nil || (h.Length == httpreq.Chunked && h.Old) { // RFC 9112 6.1
+			return opts, badFraming
 		}
 	}
 	if seen&header.Trailer != 0 && h.Length != 0 {
 		h.Announced = appendTokens(h.Announced, h.Fields, header.Trailer)
 	}
+
 	if h.Old { // RFC 9110 10.1.1, RFC 9112 9.3
-		m.closes = !lists(h.Fields, header.Connection, "keep-alive")
+		opts.closes = !lists(h.Fields, header.Connection, "keep-alive")
 	} else if seen&header.Expect != 0 {
-		m.expectant = lists(h.Fields, header.Expect, "100-continue")
+		opts.expectant = lists(h.Fields, header.Expect, "100-continue")
 	}
-	m.trailers = seen&header.TE != 0 && lists(h.Fields, header.TE, "trailers")
+	opts.trailers = seen&header.TE != 0 && lists(h.Fields, header.TE, "trailers")
 	if seen&header.Connection != 0 {
-		err = m.readConnection(h, seen)
+		err = opts.readConnection(h, seen)
 	}
-	return m, err
+	return opts, err
 }
 
 var crlf, space = []byte("\r\n"), []byte(" ")
@@ -94,7 +97,7 @@ func rejection(err error) error {
 
 // readConnection marks the headers listed in Connection as hop-by-hop, and collects the protocols that the
 // client wants to upgrade to (RFC 9110 7.8).
-func (m *connOptions) readConnection(h *httpreq.Head, seen header.Traits) error {
+func (o *connOptions) readConnection(h *httpreq.Head, seen header.Traits) error {
 	upgrades := false
 	for i := range h.Fields {
 		if h.Fields[i].Traits&header.Connection == 0 {
@@ -105,7 +108,7 @@ func (m *connOptions) readConnection(h *httpreq.Head, seen header.Traits) error 
 			switch {
 			case len(token) == 0 || is(token, "keep-alive"):
 			case is(token, "close"):
-				m.closes = true
+				o.closes = true
 			case header.Lookup(token)&header.Protected != 0:
 				return badConnection
 			default:
@@ -115,6 +118,7 @@ func (m *connOptions) readConnection(h *httpreq.Head, seen header.Traits) error 
 			}
 		}
 	}
+
 	if upgrades && seen&header.Upgrade != 0 && !h.Old && string(h.Method) == "GET" && h.Length == 0 {
 		h.Upgrade = appendProtocols(h.Upgrade, h.Fields)
 	}
@@ -131,7 +135,8 @@ func appendProtocols(list []byte, fields header.List) []byte {
 		token, rest, done := header.NextToken(fields[i].Value)
 		for ; !done; token, rest, done = header.NextToken(rest) {
 			name, version, _ := bytes.Cut(token, []byte{'/'})
-			if !header.IsToken(name) || len(version) > 0 && !header.IsToken(version) || isHTTP(name) {
+			wellFormed := header.IsToken(name) && (len(version) == 0 || header.IsToken(version))
+			if !wellFormed || isHTTP(name) {
 				continue
 			}
 			if len(list) > 0 {
@@ -154,9 +159,9 @@ func isHTTP(name []byte) bool {
 }
 
 // appendTokens appends the header names listed in the fields that have the given traits.
-func appendTokens(names, fields header.List, rule header.Traits) header.List {
+func appendTokens(names, fields header.List, traits header.Traits) header.List {
 	for i := range fields {
-		if fields[i].Traits&rule == 0 {
+		if fields[i].Traits&traits == 0 {
 			continue
 		}
 		token, rest, done := header.NextToken(fields[i].Value)
@@ -168,14 +173,14 @@ func appendTokens(names, fields header.List, rule header.Traits) header.List {
 }
 
 // lists reports whether any field with the given traits contains a token.
-func lists(fields header.List, rule header.Traits, what string) bool {
+func lists(fields header.List, traits header.Traits, want string) bool {
 	for i := range fields {
-		if fields[i].Traits&rule == 0 {
+		if fields[i].Traits&traits == 0 {
 			continue
 		}
 		token, rest, done := header.NextToken(fields[i].Value)
 		for ; !done; token, rest, done = header.NextToken(rest) {
-			if is(token, what) {
+			if is(token, want) {
 				return true
 			}
 		}
@@ -183,8 +188,8 @@ func lists(fields header.List, rule header.Traits, what string) bool {
 	return false
 }
 
-func is(value []byte, what string) bool {
-	return len(value) == len(what) && bytes.EqualFold(value, []byte(what))
+func is(value []byte, want string) bool {
+	return len(value) == len(want) && bytes.EqualFold(value, []byte(want))
 }
 
 // salvage extracts the usable parts of an incomplete or malformed head.
@@ -193,6 +198,7 @@ func salvage(text []byte, h *httpreq.Head, maxFields int) {
 	line, rest, _ := bytes.Cut(text, crlf)
 	h.Method, line, _ = bytes.Cut(line, space)
 	h.Target, _, _ = bytes.Cut(line, space)
+
 	for len(rest) > 0 && len(h.Fields) < maxFields {
 		line, rest, _ = bytes.Cut(rest, crlf)
 		if len(line) == 0 {

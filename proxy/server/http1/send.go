@@ -25,59 +25,61 @@ var scratch = sync.Pool{New: func() any { return new([]byte) }}
 
 // Send implements server.Downstream. It hands the response to fasthttp, which writes it after the handler
 // returns.
-func (c *clientConn) Send(a *upstream.Response, how *server.Sending) (length int64) {
+func (c *clientConn) Send(from *upstream.Response, opts *server.Sending) (length int64) {
 	resp := &c.ctx.Response
-	if how.Close || how.Leaving || c.closes {
+	if opts.Close || opts.Leaving || c.closes {
 		resp.SetConnectionClose()
 	}
-	if how.Linger || how.Leaving && !c.closes { // the client may be sending its next request
+	if opts.Linger || (opts.Leaving && !c.closes) { // the client may be sending its next request
 		c.lingerOnClose()
 	}
 	c.settle()
-	resp.SetStatusCode(a.Status)
-	if string(a.Phrase) != fasthttp.StatusMessage(a.Status) {
-		resp.Header.SetStatusMessage(a.Phrase)
+
+	resp.SetStatusCode(from.Status)
+	if string(from.Phrase) != fasthttp.StatusMessage(from.Status) {
+		resp.Header.SetStatusMessage(from.Phrase)
 	}
 	lines := scratch.Get().(*[]byte)
 	defer scratch.Put(lines)
-	*lines = setFields(&resp.Header, a.Fields, (*lines)[:0])
-	bare := c.ctx.IsHead()
+	*lines = setFields(&resp.Header, from.Fields, (*lines)[:0])
+
+	isHead := c.ctx.IsHead()
 	switch {
-	case a.Switched != nil:
+	case from.Switched != nil:
 		c.record.Lasts(time.Since(c.ctx.Time()))
-		c.tunnel(a.Switched, ownHead(a, *lines), how.Owner, how.Credential)
-		a.Switched = nil
-	case a.Bodiless:
+		c.tunnel(from.Switched, ownHead(from, *lines), opts.Owner, opts.Credential)
+		from.Switched = nil
+	case from.Bodiless:
 		resp.SkipBody = true
-	case a.Held != nil:
-		if !bare {
-			length = int64(a.Held.Len())
+	case from.Held != nil:
+		if !isHead {
+			length = int64(from.Held.Len())
 		}
-		c.whole = wholeBody{a.Held, c}
-		size := a.Held.Len()
-		if len(a.Trailers) > 0 && c.announce(a) { // trailers require chunked encoding
-			setTrailers(&resp.Header, a.Trailers)
+		c.whole = wholeBody{from.Held, c}
+		size := from.Held.Len()
+		if len(from.Trailers) > 0 && c.announce(from) { // trailers require chunked encoding
+			setTrailers(&resp.Header, from.Trailers)
 			size = -1
 		}
 		resp.SetBodyStream(&c.whole, size)
-		a.Held = nil
-	case a.Coming != nil:
-		if server.IsEndless(a.Fields) {
+		from.Held = nil
+	case from.Coming != nil:
+		if server.IsEndless(from.Fields) {
 			c.record.Lasts(time.Since(c.ctx.Time()))
 		}
-		c.stream(a, *lines, how)
-		a.Coming = nil
+		c.stream(from, *lines, opts)
+		from.Coming = nil
 	default:
-		if !bare {
-			length = int64(len(a.Body))
+		if !isHead {
+			length = int64(len(from.Body))
 		}
-		if len(a.Trailers) > 0 && c.announce(a) {
-			setTrailers(&resp.Header, a.Trailers)
-			resp.SetBodyStream(bytes.NewReader(bytes.Clone(a.Body)), -1)
-		} else if a.Lasting {
-			resp.SetBodyRaw(a.Body)
+		if len(from.Trailers) > 0 && c.announce(from) {
+			setTrailers(&resp.Header, from.Trailers)
+			resp.SetBodyStream(bytes.NewReader(bytes.Clone(from.Body)), -1)
+		} else if from.Lasting {
+			resp.SetBodyRaw(from.Body)
 		} else { // the body is small, so fasthttp may keep a copy until the connection ends
-			resp.SetBody(a.Body)
+			resp.SetBody(from.Body)
 		}
 	}
 	return length
@@ -95,15 +97,16 @@ func setFields(h *fasthttp.ResponseHeader, fields header.List, lines []byte) []b
 	}
 	name, rest, _ := bytes.Cut(lines, []byte(": "))
 	rest = rest[:len(rest)-len("\r\n")]
+
 	// No other field can have a name that consists of line feeds.
 	all := append(lines, name...)
-	room := all[len(lines):]
-	for i := range room {
-		room[i] = '\n'
+	placeholder := all[len(lines):]
+	for i := range placeholder {
+		placeholder[i] = '\n'
 	}
-	h.SetCanonical(room, rest)
+	h.SetCanonical(placeholder, rest)
 	for key, value := range h.All() {
-		if bytes.Equal(key, room) {
+		if bytes.Equal(key, placeholder) {
 			copy(key, name)
 			copy(value, rest)
 			return all[:len(lines)]
@@ -122,8 +125,13 @@ func checkFields(set func(*fasthttp.ResponseHeader, header.List, []byte) []byte)
 			err = errFields
 		}
 	}()
+
 	var h fasthttp.ResponseHeader
-	fields := header.List{{Name: []byte("x-lower"), Value: []byte("1")}, {Name: dateName, Value: []byte("2")}, {Name: []byte("X-lower"), Value: []byte("3")}}
+	fields := header.List{
+		{Name: []byte("x-lower"), Value: []byte("1")},
+		{Name: dateName, Value: []byte("2")},
+		{Name: []byte("X-lower"), Value: []byte("3")},
+	}
 	set(&h, fields, nil)
 	if !bytes.Contains(h.Header(), []byte("\r\nx-lower: 1\r\nDate: 2\r\nX-lower: 3\r\n")) {
 		return errFields
@@ -132,20 +140,24 @@ func checkFields(set func(*fasthttp.ResponseHeader, header.List, []byte) []byte)
 }
 
 // stream sends a response body that is still arriving from the backend.
-func (c *clientConn) stream(a *upstream.Response, lines []byte, how *server.Sending) {
+func (c *clientConn) stream(from *upstream.Response, lines []byte, opts *server.Sending) {
 	resp := &c.ctx.Response
 	s := streams.Get().(*stream)
-	s.body, s.client, s.broken = a.Coming, c, how.Broken
+	s.body = from.Coming
+	s.client = c
+	s.broken = opts.Broken
 	// The request stays in flight until its response completes.
-	s.request, *how.Request = *how.Request, clientlimit.Request{}
+	s.request = *opts.Request
+	*opts.Request = clientlimit.Request{}
+
 	boundUnsent(c.Conn)
-	n := a.Coming.Length()
+	n := from.Coming.Length()
 	if n < 0 && c.Old() {
-		c.streamUntilClose(s, ownHead(a, lines))
+		c.streamUntilClose(s, ownHead(from, lines))
 		return
 	}
 	c.chunked = n < 0
-	if c.chunked && c.announce(a) {
+	if c.chunked && c.announce(from) {
 		s.header = &resp.Header
 	}
 	resp.ImmediateHeaderFlush = true
@@ -154,8 +166,8 @@ func (c *clientConn) stream(a *upstream.Response, lines []byte, how *server.Send
 
 // announce adds the Trailer header. It returns false if the client doesn't accept trailers or the backend
 // announced none.
-func (c *clientConn) announce(a *upstream.Response) bool {
-	return c.trailers && len(a.Announced) > 0 && !c.Old() && c.ctx.Response.Header.SetTrailerBytes(a.Announced) == nil
+func (c *clientConn) announce(resp *upstream.Response) bool {
+	return c.trailers && len(resp.Announced) > 0 && !c.Old() && c.ctx.Response.Header.SetTrailerBytes(resp.Announced) == nil
 }
 
 // setTrailers sets the values of the announced trailers. Other trailers are not sent.
@@ -194,14 +206,14 @@ func (c *clientConn) streamUntilClose(s *stream, head []byte) {
 }
 
 // ownHead serializes the head of a response that bypasses fasthttp.
-func ownHead(a *upstream.Response, lines []byte) []byte {
+func ownHead(resp *upstream.Response, lines []byte) []byte {
 	head := make([]byte, 0, len(lines)+64)
 	head = append(head, "HTTP/1.1 "...)
-	head = fasthttp.AppendUint(head, a.Status)
+	head = fasthttp.AppendUint(head, resp.Status)
 	head = append(head, ' ')
-	phrase := a.Phrase
+	phrase := resp.Phrase
 	if len(phrase) == 0 {
-		phrase = []byte(fasthttp.StatusMessage(a.Status))
+		phrase = []byte(fasthttp.StatusMessage(resp.Status))
 	}
 	head = append(head, phrase...)
 	head = append(append(head, "\r\n"...), lines...)
@@ -274,6 +286,7 @@ func (c *clientConn) ReadFrom(r io.Reader) (sent int64, err error) {
 	defer c.contain(&err, nil)
 	buf := pieces.Get().(*[upstream.Piece]byte)
 	defer pieces.Put(buf)
+
 	for {
 		n, err := r.Read(buf[:])
 		if n > 0 {

@@ -32,7 +32,7 @@ type Config struct {
 	// Handle serves one request. It is called concurrently.
 	Handle func(server.Downstream)
 	// Rejected sends and records an error response for a client whose request was not read.
-	Rejected func(to io.Writer, address []byte, say *apierror.Sealed) error
+	Rejected func(to io.Writer, address []byte, rejection *apierror.Sealed) error
 	// Panicked counts and logs a panic.
 	Panicked func(v any, where ...any)
 
@@ -87,8 +87,11 @@ func New(cfg Config) (*Server, error) {
 	if err := checkFields(setFields); err != nil {
 		return nil, err
 	}
+
 	s := &Server{
-		cfg: cfg, log: cfg.Logger, buffers: newBuffers(cfg.MaxHeader),
+		cfg:        cfg,
+		log:        cfg.Logger,
+		buffers:    newBuffers(cfg.MaxHeader),
 		handshakes: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 	}
 	s.server = &fasthttp.Server{
@@ -124,6 +127,7 @@ func (s *Server) Serve(ln net.Listener) error {
 	}
 	s.listeners = append(s.listeners, l)
 	s.mu.Unlock()
+
 	go l.run() // stopped by l.end
 	defer l.away.Wait()
 	if err := s.server.Serve(l); err != nil {
@@ -152,6 +156,7 @@ func (s *Server) Shutdown(ctx context.Context, serving bool) error {
 	s.closed = true
 	listeners := s.listeners
 	s.mu.Unlock()
+
 	if serving {
 		s.bidFarewell(ctx, listeners)
 	}
@@ -161,6 +166,7 @@ func (s *Server) Shutdown(ctx context.Context, serving bool) error {
 	if s.cfg.HTTP2 != nil {
 		go func() { _ = s.cfg.HTTP2.Shutdown(ctx) }() // drain waits for the connections
 	}
+
 	s.drain(ctx, listeners)
 	err := s.server.ShutdownWithContext(ctx)
 	if err == nil && ctx.Err() != nil {
@@ -172,8 +178,9 @@ func (s *Server) Shutdown(ctx context.Context, serving bool) error {
 			l.closeConns()
 		}
 	}
-	if late := s.tunnels.wait(ctx); err == nil {
-		err = late
+
+	if tunnelErr := s.tunnels.wait(ctx); err == nil {
+		err = tunnelErr
 	}
 	for _, l := range listeners {
 		_ = l.end() // the caller cannot do anything about an error
@@ -182,9 +189,9 @@ func (s *Server) Shutdown(ctx context.Context, serving bool) error {
 }
 
 // Cut closes the upgraded connections of some APIs.
-func (s *Server) Cut(domains map[string]bool) { s.tunnels.cut(domains, false) }
+func (s *Server) Cut(apis map[string]bool) { s.tunnels.cut(apis, false) }
 
-// The states of a client connection. Shutdown may only close resting (idle) connections.
+// The states of a client connection. Shutdown may only close idle connections.
 const (
 	busy    uint32 = iota
 	resting        // waiting for the first byte of a request
@@ -207,14 +214,15 @@ const (
 // rest waits for the first bytes of a request. Shutdown interrupts the wait, but a request that has already
 // arrived is still served.
 func (c *clientConn) rest(wait time.Duration, first bool) (n int, err error) {
-	p := c.listener.server
+	srv := c.listener.server
 	now := time.Now()
 	if err := c.Conn.SetReadDeadline(now.Add(wait)); err != nil {
 		return 0, err
 	}
+
 	c.since.Store(now.UnixNano())
 	c.doing.Store(resting)
-	if !p.draining.Load() { // otherwise drain may have missed this connection
+	if !srv.draining.Load() { // otherwise drain may have missed this connection
 		n, err = c.await()
 	}
 	if !c.doing.CompareAndSwap(resting, busy) {
@@ -222,14 +230,16 @@ func (c *clientConn) rest(wait time.Duration, first bool) (n int, err error) {
 			runtime.Gosched()
 		}
 	}
-	if n > 0 || !p.draining.Load() || err != nil && !isLate(err) {
+
+	failed := err != nil && !isLate(err)
+	if n > 0 || failed || !srv.draining.Load() {
 		return n, err
 	}
-	look := lastLook
+	timeout := lastLook
 	if first {
-		look = min(wait, firstLook)
+		timeout = min(wait, firstLook)
 	}
-	if err := c.Conn.SetReadDeadline(time.Now().Add(look)); err != nil {
+	if err := c.Conn.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return 0, err
 	}
 	return c.await()
@@ -240,11 +250,12 @@ func (c *clientConn) rest(wait time.Duration, first bool) (n int, err error) {
 func (s *Server) bidFarewell(ctx context.Context, listeners []*listener) {
 	end := time.NewTimer(farewell)
 	defer end.Stop()
-	look := time.NewTicker(farewell / 50)
-	defer look.Stop()
+	poll := time.NewTicker(farewell / 50)
+	defer poll.Stop()
+
 	for anyInUse(listeners) {
 		select {
-		case <-look.C:
+		case <-poll.C:
 		case <-end.C:
 			return
 		case <-ctx.Done():
@@ -268,8 +279,8 @@ func anyInUse(listeners []*listener) bool {
 
 // drain closes the idle connections, then waits for the others to finish or ctx to expire. fasthttp's own
 // shutdown would drop a request whose head is still arriving, because fasthttp considers that connection idle.
-func (p *Server) drain(ctx context.Context, listeners []*listener) {
-	p.draining.Store(true)
+func (s *Server) drain(ctx context.Context, listeners []*listener) {
+	s.draining.Store(true)
 	for _, l := range listeners {
 		for _, c := range l.list() {
 			if c.doing.CompareAndSwap(resting, waking) {
@@ -278,6 +289,7 @@ func (p *Server) drain(ctx context.Context, listeners []*listener) {
 			}
 		}
 	}
+
 	for _, l := range listeners {
 		select {
 		case <-l.left:
@@ -306,6 +318,7 @@ func (c *clientConn) rescue(ctx *fasthttp.RequestCtx) {
 	if ctx.Hijacked() { // the hijack handler writes the response and must still run
 		return
 	}
+
 	resp := &ctx.Response
 	resp.Reset()
 	resp.SetStatusCode(apierror.Internal.Status)

@@ -80,6 +80,7 @@ func (s *tunnels) wait(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 	}
+
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
@@ -94,6 +95,7 @@ func (c *clientConn) tunnel(server *upstream.Tunnel, head []byte, owner server.O
 	t.early = append(t.early, (*bodySource)(c).Buffered()...)
 	owner.Hold()
 	c.ctx.HijackSetNoResponse(true)
+
 	tunnels := &c.listener.server.tunnels
 	// Register the tunnel before the handler returns, so that neither Cut nor Shutdown can miss it. Shutdown
 	// waits for the handlers first and then for the tunnels.
@@ -106,9 +108,11 @@ func (c *clientConn) tunnel(server *upstream.Tunnel, head []byte, owner server.O
 		if !added {
 			return
 		}
+
 		defer tunnels.remove(t)
 		owner.Opened(1)
 		defer owner.Opened(-1)
+
 		watch := revocation.Start(credential, t)
 		defer watch.Stop()
 		watch.Check() // the backend may have taken a long time to respond
@@ -124,6 +128,7 @@ func (t *tunnel) run() {
 	if _, err := t.client.Write(t.head); err != nil {
 		return
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer t.client.contain(nil, t.cut)
@@ -131,6 +136,7 @@ func (t *tunnel) run() {
 		defer t.client.contain(nil, t.cut)
 		t.pass(t.client.Conn, t.server)
 	})
+
 	if len(t.early) > 0 && t.write(t.server, t.early) != nil {
 		t.cut()
 		return
@@ -164,6 +170,7 @@ func (t *tunnel) pass(to, from side) {
 		if err == nil {
 			continue
 		}
+
 		half, ok := to.(interface{ CloseWrite() error })
 		if err != io.EOF || !ok || half.CloseWrite() != nil {
 			t.cut()

@@ -15,48 +15,54 @@ import (
 )
 
 // Send implements server.Downstream. It only stores the response, which the write method sends later.
-func (s *stream) Send(a *upstream.Response, how *server.Sending) (length int64) {
+func (s *stream) Send(from *upstream.Response, opts *server.Sending) (length int64) {
 	h := s.w.Header()
 	clear(h) // a panic may have left headers from an earlier response
-	s.setFields(h, a.Fields)
-	if how.Leaving {
+	s.setFields(h, from.Fields)
+	if opts.Leaving {
 		h.Set("Connection", "close") // net/http turns this field into GOAWAY
 	}
-	t := &s.response
-	t.status = a.Status
-	for _, f := range a.Trailers {
-		t.trailers = append(t.trailers, [2]string{http.TrailerPrefix + string(f.Name), string(f.Value)})
+
+	resp := &s.response
+	resp.status = from.Status
+	for _, f := range from.Trailers {
+		resp.trailers = append(resp.trailers, [2]string{http.TrailerPrefix + string(f.Name), string(f.Value)})
 	}
-	bare := s.r.Method == http.MethodHead
+
+	isHead := s.r.Method == http.MethodHead
 	switch {
-	case a.Bodiless:
-	case a.Held != nil:
-		t.held, a.Held = a.Held, nil
-		h.Set("Content-Length", strconv.Itoa(t.held.Len()))
-		if !bare {
-			length = int64(t.held.Len())
+	case from.Bodiless:
+	case from.Held != nil:
+		resp.held = from.Held
+		from.Held = nil
+		h.Set("Content-Length", strconv.Itoa(resp.held.Len()))
+		if !isHead {
+			length = int64(resp.held.Len())
 		}
-	case a.Coming != nil:
-		if server.IsEndless(a.Fields) {
+	case from.Coming != nil:
+		if server.IsEndless(from.Fields) {
 			s.record.Lasts(time.Since(s.began))
 		}
-		t.coming, a.Coming = a.Coming, nil
-		t.broken, t.ending = how.Broken, how.Ending
+		resp.coming = from.Coming
+		from.Coming = nil
+		resp.broken = opts.Broken
+		resp.ending = opts.Ending
 		// The request stays in flight until its response completes.
-		t.request, *how.Request = *how.Request, clientlimit.Request{}
-		if n := t.coming.Length(); n >= 0 {
+		resp.request = *opts.Request
+		*opts.Request = clientlimit.Request{}
+		if n := resp.coming.Length(); n >= 0 {
 			h.Set("Content-Length", strconv.FormatInt(n, 10))
 		}
 	default:
-		t.lasting = nil
-		if a.Lasting {
-			t.lasting = a.Body
+		resp.lasting = nil
+		if from.Lasting {
+			resp.lasting = from.Body
 		} else {
-			t.small = append(t.small[:0], a.Body...)
+			resp.small = append(resp.small[:0], from.Body...)
 		}
-		h.Set("Content-Length", strconv.Itoa(len(a.Body)))
-		if !bare {
-			length = int64(len(a.Body))
+		h.Set("Content-Length", strconv.Itoa(len(from.Body)))
+		if !isHead {
+			length = int64(len(from.Body))
 		}
 	}
 	return length
@@ -69,12 +75,15 @@ func (s *stream) setFields(h http.Header, fields header.List) {
 	for i := range fields {
 		s.text = append(s.text, fields[i].Value...)
 	}
-	text, values := string(s.text[begin:]), make([]string, len(fields))
-	typed := false
+	text := string(s.text[begin:])
+	values := make([]string, len(fields))
+
+	hasType := false
 	for i := range fields {
 		f := &fields[i]
-		values[i], text = text[:len(f.Value)], text[len(f.Value):]
-		typed = typed || f.Traits&header.ContentType != 0
+		values[i] = text[:len(f.Value)]
+		text = text[len(f.Value):]
+		hasType = hasType || f.Traits&header.ContentType != 0
 		if f.Traits&header.Hop != 0 {
 			continue
 		}
@@ -84,7 +93,8 @@ func (s *stream) setFields(h http.Header, fields header.List) {
 			h[name] = append(h[name], values[i])
 		}
 	}
-	if !typed {
+
+	if !hasType {
 		h["Content-Type"] = nil // otherwise, net/http would guess a type
 	}
 }
@@ -110,22 +120,24 @@ var usualNames = func() map[string]string {
 
 // write sends the response once the pipeline has returned.
 func (s *stream) write() {
-	t := &s.response
-	s.w.WriteHeader(t.status)
+	resp := &s.response
+	s.w.WriteHeader(resp.status)
 	if s.r.Method == http.MethodHead {
 		return
 	}
+
 	switch {
-	case t.coming != nil:
-		s.pass(t.coming)
-	case t.held != nil:
-		s.finish(t.held.Bytes())
-	case t.lasting != nil:
-		s.finish(t.lasting)
+	case resp.coming != nil:
+		s.pass(resp.coming)
+	case resp.held != nil:
+		s.finish(resp.held.Bytes())
+	case resp.lasting != nil:
+		s.finish(resp.lasting)
 	default:
-		s.finish(t.small)
+		s.finish(resp.small)
 	}
-	for _, trailer := range t.trailers {
+
+	for _, trailer := range resp.trailers {
 		s.w.Header().Add(trailer[0], trailer[1])
 	}
 }
@@ -134,7 +146,8 @@ func (s *stream) write() {
 // is covered by a net/http write deadline instead of the s.writing timeout.
 func (s *stream) finish(p []byte) {
 	if len(p) > 0 && len(p) <= shortBody {
-		_ = http.NewResponseController(s.w).SetWriteDeadline(time.Now().Add(timeoutFactor * s.server.cfg.WriteTimeout)) // after an error, Write fails
+		deadline := time.Now().Add(timeoutFactor * s.server.cfg.WriteTimeout)
+		_ = http.NewResponseController(s.w).SetWriteDeadline(deadline) // after an error, Write fails
 		n, err := s.w.Write(p)
 		_ = s.record.Unsent(len(p)-n, err)
 		return
@@ -179,12 +192,14 @@ func (s *stream) pass(b *upstream.Body) {
 	if http.NewResponseController(s.w).Flush() != nil {
 		return
 	}
+
 	for {
 		n, err := b.Read(buf[:])
 		s.record.Out += int64(n)
 		if !s.send(buf[:n]) {
 			return
 		}
+
 		switch err {
 		case nil:
 		case io.EOF:
@@ -196,6 +211,7 @@ func (s *stream) pass(b *upstream.Body) {
 			if ok && s.response.broken != nil {
 				s.response.broken(failed)
 			}
+
 			var trailers header.List
 			if s.response.ending != nil {
 				trailers = s.response.ending(err)

@@ -42,7 +42,8 @@ const (
 	maxStreams = 250
 	// The server pings a connection that has been silent for quietPing, and the client must reply within
 	// pingTimeout.
-	quietPing, pingTimeout = time.Minute, 15 * time.Second
+	quietPing   = time.Minute
+	pingTimeout = 15 * time.Second
 )
 
 // Server serves connections that package http1 has accepted. It is safe for concurrent use.
@@ -73,7 +74,8 @@ func New(cfg Config) *Server {
 	s.window = int(min(cfg.Budget.Share(), 1<<30))
 	streams := min(maxStreams, max(1, s.window/2/h2flow.FirstWindow))
 	s.spare = s.window - streams*h2flow.FirstWindow
-	s.others, s.trusted = s.serveIdling(streams, cfg.IdleTimeout), s.serveIdling(streams, cfg.TrustedIdleTimeout)
+	s.others = s.serveIdling(streams, cfg.IdleTimeout)
+	s.trusted = s.serveIdling(streams, cfg.TrustedIdleTimeout)
 	return s
 }
 
@@ -82,25 +84,34 @@ func New(cfg Config) *Server {
 const headerRoom = 8
 
 func (s *Server) serveIdling(streams int, idle time.Duration) *serverInstance {
-	i := &serverInstance{conns: handoffListener{conns: make(chan net.Conn), done: make(chan struct{})}, served: make(chan struct{})}
+	instance := &serverInstance{
+		conns:  handoffListener{conns: make(chan net.Conn), done: make(chan struct{})},
+		served: make(chan struct{}),
+	}
+
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(true) // net/http sees a clientConn, not the TLS connection below it
-	i.server = &http.Server{
-		Handler: http.HandlerFunc(s.serve), Protocols: &protocols,
+	instance.server = &http.Server{
+		Handler:        http.HandlerFunc(s.serve),
+		Protocols:      &protocols,
 		ConnContext:    s.recognize,
-		MaxHeaderBytes: headerRoom * s.cfg.MaxHeader, IdleTimeout: idle,
-		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
+		MaxHeaderBytes: headerRoom * s.cfg.MaxHeader,
+		IdleTimeout:    idle,
+		ErrorLog:       slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams:          streams,
-			MaxReceiveBufferPerConnection: s.window, MaxReceiveBufferPerStream: h2flow.MostWindow,
-			SendPingTimeout: quietPing, PingTimeout: pingTimeout,
+			MaxReceiveBufferPerConnection: s.window,
+			MaxReceiveBufferPerStream:     h2flow.MostWindow,
+			SendPingTimeout:               quietPing,
+			PingTimeout:                   pingTimeout,
 		},
 	}
+
 	go func() {
-		defer close(i.served)
-		_ = i.server.Serve(&i.conns) // until Shutdown
+		defer close(instance.served)
+		_ = instance.server.Serve(&instance.conns) // until Shutdown
 	}()
-	return i
+	return instance
 }
 
 // Take takes ownership of a connection, which is either a plain connection or a *tls.Conn that has completed
@@ -110,6 +121,7 @@ func (s *Server) Take(from net.Conn, peer *server.Peer) bool {
 	s.mu.Lock()
 	s.peers[c] = peer
 	s.mu.Unlock()
+
 	to := s.others
 	if peer.Trusted {
 		to = s.trusted
@@ -142,17 +154,17 @@ func (s *Server) recognize(ctx context.Context, c net.Conn) context.Context {
 // close the remaining connections. It may be called more than once.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.stopping.Store(true)
-	var both sync.WaitGroup
+	var wg sync.WaitGroup
 	var errs [2]error
-	for i, served := range [...]*serverInstance{s.others, s.trusted} {
-		both.Go(func() {
-			errs[i] = served.server.Shutdown(ctx)
+	for i, instance := range [...]*serverInstance{s.others, s.trusted} {
+		wg.Go(func() {
+			errs[i] = instance.server.Shutdown(ctx)
 			if errs[i] == nil {
-				<-served.served
+				<-instance.served
 			}
 		})
 	}
-	both.Wait()
+	wg.Wait()
 	return errors.Join(errs[:]...)
 }
 
@@ -277,12 +289,14 @@ var buffers = sync.Pool{New: func() any { return new([]byte) }}
 func (c *clientConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for c.err == nil && c.waiting != nil && len(*c.waiting) >= maxWaiting {
 		c.changed.Wait()
 	}
 	if c.err != nil {
 		return 0, c.err
 	}
+
 	if c.waiting == nil {
 		c.waiting = buffers.Get().(*[]byte)
 	}
@@ -299,10 +313,12 @@ func (c *clientConn) send() {
 	runtime.Gosched() // let runnable goroutines queue more
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for c.waiting != nil {
 		b := c.waiting
 		c.waiting = nil
 		c.changed.Broadcast()
+
 		c.mu.Unlock()
 		_, err := c.Conn.Write(*b)
 		*b = (*b)[:0]
@@ -310,12 +326,14 @@ func (c *clientConn) send() {
 		if err != nil {
 			_ = c.close() // net/http may never write again, but it is always reading
 		}
+
 		c.mu.Lock()
 		if err != nil {
 			c.err = err
 			break
 		}
 	}
+
 	c.sending = false
 	c.changed.Broadcast()
 }
@@ -324,6 +342,7 @@ func (c *clientConn) send() {
 func (c *clientConn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.err == nil {
 		c.err = net.ErrClosed
 	}

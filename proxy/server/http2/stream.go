@@ -40,7 +40,8 @@ type stream struct {
 
 var streams = sync.Pool{New: func() any {
 	s := new(stream)
-	s.reading, s.writing = newWait(s.Halt), newWait(func() { _ = http.NewResponseController(s.w).SetWriteDeadline(past) })
+	s.reading = newWait(s.Halt)
+	s.writing = newWait(func() { _ = http.NewResponseController(s.w).SetWriteDeadline(past) })
 	return s
 }}
 
@@ -48,7 +49,10 @@ var streams = sync.Pool{New: func() any {
 var past = time.Unix(1, 0)
 
 func (s *stream) begin(srv *Server, w http.ResponseWriter, r *http.Request) {
-	s.server, s.w, s.r, s.began = srv, w, r, time.Now()
+	s.server = srv
+	s.w = w
+	s.r = r
+	s.began = time.Now()
 	s.peer = r.Context().Value(peerKey{}).(*server.Peer)
 	s.source.begin(s)
 	s.record.Begin()
@@ -64,7 +68,14 @@ func (s *stream) end() {
 	} else {
 		s.record.End(nil)
 	}
-	*s = stream{text: s.text[:0], source: source{buf: s.source.buf}, response: response{small: s.response.small[:0]}, reading: s.reading, writing: s.writing}
+
+	*s = stream{
+		text:     s.text[:0],
+		source:   source{buf: s.source.buf},
+		response: response{small: s.response.small[:0]},
+		reading:  s.reading,
+		writing:  s.writing,
+	}
 	streams.Put(s)
 }
 
@@ -80,8 +91,11 @@ func (s *stream) Old() bool { return false }
 // ReadHead implements server.Downstream.
 func (s *stream) ReadHead(h *httpreq.Head) error {
 	r := s.r
-	h.Method, h.Target, h.Authority = s.copied(r.Method), s.copied(r.RequestURI), s.copied(r.Host)
+	h.Method = s.copied(r.Method)
+	h.Target = s.copied(r.RequestURI)
+	h.Authority = s.copied(r.Host)
 	h.Length = r.ContentLength
+
 	cfg := &s.server.cfg
 	for name, values := range r.Header {
 		for _, value := range values {
@@ -97,6 +111,7 @@ func (s *stream) ReadHead(h *httpreq.Head) error {
 	for name := range r.Trailer {
 		h.Announced = append(h.Announced, s.field(name, ""))
 	}
+
 	length := h.Length
 	if length == httpreq.Chunked {
 		length = body.Open
@@ -119,32 +134,38 @@ func (s *stream) copied(text string) []byte {
 }
 
 // LimitBody implements server.Downstream.
-func (s *stream) LimitBody(most int64) { s.body.Limit(most) }
+func (s *stream) LimitBody(limit int64) { s.body.Limit(limit) }
 
 // ReadBody implements server.Downstream. A short body of known length is buffered. Any other body streams from
-// its first byte, unless room.Wait is set.
-func (s *stream) ReadBody(into *upstream.Request, account body.Account, room *server.BodyBuffer) error {
-	cfg, length := &s.server.cfg, s.body.Rest()
+// its first byte, unless buf.Wait is set.
+func (s *stream) ReadBody(req *upstream.Request, account body.Account, buf *server.BodyBuffer) error {
+	cfg := &s.server.cfg
+	length := s.body.Rest()
 	if length == 0 {
 		return nil
 	}
+
 	short := length > 0 && length <= int64(cfg.BodyBuffer)
-	if short || room.Wait {
-		err := room.Held.Collect(cfg.Bodies, account, &s.body, cmp.Or(room.Most, cfg.BodyBuffer))
-		if short && err == nil || s.body.Done() {
-			into.Body, into.Trailers = room.Held.Pieces, s.Trailers()
+	if short || buf.Wait {
+		err := buf.Held.Collect(cfg.Bodies, account, &s.body, cmp.Or(buf.Most, cfg.BodyBuffer))
+		if (short && err == nil) || s.body.Done() {
+			req.Body = buf.Held.Pieces
+			req.Trailers = s.Trailers()
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-	} else if err := room.Held.Prepare(cfg.Bodies, account); err != nil {
+	} else if err := buf.Held.Prepare(cfg.Bodies, account); err != nil {
 		return err
 	}
-	s.source.patient = into.ResponseTimeout == upstream.Forever
-	s.upload = body.NewUpload(s, &s.body, room.Held)
-	into.Coming, into.Length = s.upload, length
-	room.Held, room.Begun = body.Held{}, room.Held.Pieces
+
+	s.source.patient = req.ResponseTimeout == upstream.Forever
+	s.upload = body.NewUpload(s, &s.body, buf.Held)
+	req.Coming = s.upload
+	req.Length = length
+	buf.Begun = buf.Held.Pieces
+	buf.Held = body.Held{}
 	return nil
 }
 
@@ -189,11 +210,11 @@ func (s *stream) EarlyHints(fields header.List) {
 }
 
 // Record implements server.Downstream.
-func (s *stream) Record(a *telemetry.Outcome) {
+func (s *stream) Record(outcome *telemetry.Outcome) {
 	if s.upload == nil {
-		a.BytesIn = s.body.Received()
+		outcome.BytesIn = s.body.Received()
 	}
-	s.record.Respond(a)
+	s.record.Respond(outcome)
 }
 
 // response holds the response from the time Send stores it until write sends it.
@@ -213,15 +234,15 @@ type response struct {
 }
 
 // drop releases the body, whether or not it was sent.
-func (a *response) drop() {
-	if a.held != nil {
-		_ = a.held.Close()
+func (r *response) drop() {
+	if r.held != nil {
+		_ = r.held.Close()
 	}
-	if a.coming != nil {
-		_ = a.coming.Close()
+	if r.coming != nil {
+		_ = r.coming.Close()
 	}
-	a.request.End()
-	a.held, a.coming = nil, nil
+	r.request.End()
+	r.held, r.coming = nil, nil
 }
 
 // window is how many bytes of a body are read ahead in order to detect its end.
@@ -237,8 +258,8 @@ type source struct {
 	patient bool
 }
 
-func (s *source) begin(of *stream) {
-	*s = source{stream: of, buf: s.buf, pace: body.Pace{Timeout: of.server.cfg.BodyTimeout}}
+func (s *source) begin(owner *stream) {
+	*s = source{stream: owner, buf: s.buf, pace: body.Pace{Timeout: owner.server.cfg.BodyTimeout}}
 }
 
 // Buffered implements body.Source.
@@ -307,7 +328,10 @@ type wait struct {
 
 // A timer that fires more than maxTimerDelay late shows that the node was paused or starved of CPU. The client's
 // frames may have arrived in time, so net/http gets catchUpTime to read them.
-const maxTimerDelay, catchUpTime = 10 * time.Millisecond, 250 * time.Millisecond
+const (
+	maxTimerDelay = 10 * time.Millisecond
+	catchUpTime   = 250 * time.Millisecond
+)
 
 func newWait(end func()) *wait {
 	w := &wait{end: end}
@@ -319,7 +343,8 @@ func newWait(end func()) *wait {
 // start arms the timeout, and stop disarms it.
 func (w *wait) start(d time.Duration) {
 	w.mu.Lock()
-	w.by, w.extended = time.Now().Add(d), false
+	w.by = time.Now().Add(d)
+	w.extended = false
 	w.mu.Unlock()
 	w.timer.Reset(d)
 }
@@ -339,7 +364,8 @@ func (w *wait) check() {
 	switch {
 	case w.by.IsZero() || now.Before(w.by):
 	case now.Sub(w.by) > maxTimerDelay && !w.extended:
-		w.by, w.extended = now.Add(catchUpTime), true
+		w.by = now.Add(catchUpTime)
+		w.extended = true
 		w.timer.Reset(catchUpTime)
 	default:
 		w.end()

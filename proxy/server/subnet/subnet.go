@@ -18,11 +18,13 @@ func Parse(s string) (netip.Prefix, error) {
 		}
 		p = netip.PrefixFrom(addr, addr.BitLen())
 	}
+
 	if addr := p.Addr(); addr.Is4In6() {
-		if p.Bits() < 96 {
+		const mappingBits = 128 - 32
+		if p.Bits() < mappingBits {
 			return p, fmt.Errorf("%q mixes IPv4 and IPv6", s)
 		}
-		p = netip.PrefixFrom(addr.Unmap(), p.Bits()-96)
+		p = netip.PrefixFrom(addr.Unmap(), p.Bits()-mappingBits)
 	}
 	return p.Masked(), nil
 }
@@ -40,6 +42,7 @@ func NewList(subnets []netip.Prefix) List {
 	slices.SortFunc(all, func(a, b netip.Prefix) int {
 		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
 	})
+
 	list := all[:0]
 	for _, p := range all {
 		if n := len(list); n == 0 || !list[n-1].Contains(p.Addr()) {
