@@ -26,27 +26,27 @@ type backends struct {
 	proxy *Proxy
 	key   string // API name
 	// groups holds the targets of each HTTP_PROXY plugin, and preAPIs holds the PRE_API servers by origin.
-	groups  map[servers]*upstream.Group
+	groups  map[groupKey]*upstream.Group
 	preAPIs map[string]*upstream.Server
 	// keys holds the key sets of the API's identity providers.
 	keys []*keysets.Set
-	// secured caches the TLS configuration for each combination of certificates.
-	secured map[certificates]*tls.Config
+	// tlsConfigs caches the TLS configuration for each combination of certificates.
+	tlsConfigs map[certificates]*tls.Config
 }
 
 func newBackends(p *Proxy, key string) *backends {
 	return &backends{
-		proxy:   p,
-		key:     key,
-		groups:  map[servers]*upstream.Group{},
-		preAPIs: map[string]*upstream.Server{},
-		secured: map[certificates]*tls.Config{},
+		proxy:      p,
+		key:        key,
+		groups:     map[groupKey]*upstream.Group{},
+		preAPIs:    map[string]*upstream.Server{},
+		tlsConfigs: map[certificates]*tls.Config{},
 	}
 }
 
-// servers identifies the target group of an HTTP_PROXY plugin. Plugins that differ only in other settings, such
+// groupKey identifies the target group of an HTTP_PROXY plugin. Plugins that differ only in other settings, such
 // as timeouts, share connections and health state.
-type servers struct {
+type groupKey struct {
 	connectOptions
 	targets, balance string
 	check            config.HealthCheck // zero if there is no health check
@@ -60,12 +60,12 @@ type connectOptions struct {
 }
 
 type certificates struct {
-	roots string
-	own   config.ClientCertificate
+	roots  string
+	client config.ClientCertificate
 }
 
-func serversOf(backend *config.HTTPProxy) servers {
-	key := servers{
+func groupKeyOf(backend *config.HTTPProxy) groupKey {
+	key := groupKey{
 		connectOptions: connectOptions{
 			certificates: certificates{roots: backend.CACertificate},
 			hostHeader:   backend.HostHeader,
@@ -76,7 +76,7 @@ func serversOf(backend *config.HTTPProxy) servers {
 		balance: backend.Balance,
 	}
 	if backend.ClientCertificate != nil {
-		key.own = *backend.ClientCertificate
+		key.client = *backend.ClientCertificate
 	}
 	if backend.HealthCheck != nil {
 		key.check = *backend.HealthCheck
@@ -93,18 +93,18 @@ func serversOf(backend *config.HTTPProxy) servers {
 // group returns the target group for an HTTP_PROXY plugin, reusing an existing group with the same settings.
 // New targets inherit their health state from the previous deployment's backends, if any.
 func (b *backends) group(backend *config.HTTPProxy, previous *backends) (*upstream.Group, error) {
-	key := serversOf(backend)
+	key := groupKeyOf(backend)
 	if g := b.groups[key]; g != nil {
 		return g, nil
 	}
 
-	tlsConfig, ok := b.secured[key.certificates]
+	tlsConfig, ok := b.tlsConfigs[key.certificates]
 	if !ok {
 		var err error
-		if tlsConfig, err = tlsOf(b.proxy.cfg.TLS, backend); err != nil {
+		if tlsConfig, err = backendTLS(b.proxy.cfg.TLS, backend); err != nil {
 			return nil, err
 		}
-		b.secured[key.certificates] = tlsConfig
+		b.tlsConfigs[key.certificates] = tlsConfig
 	}
 
 	g, err := b.proxy.connectTargets(backend, tlsConfig, b.key, previous.former(key))
@@ -116,7 +116,7 @@ func (b *backends) group(backend *config.HTTPProxy, previous *backends) (*upstre
 
 // former returns the groups that a new group inherits health state from: first the one with identical settings,
 // then any with the same connection options.
-func (b *backends) former(key servers) (list []*upstream.Group) {
+func (b *backends) former(key groupKey) (list []*upstream.Group) {
 	if b == nil {
 		return nil
 	}
@@ -288,8 +288,8 @@ func (p *Proxy) connectTargets(
 	return upstream.NewGroup(cfg)
 }
 
-// tlsOf returns base with the plugin's CA and client certificates applied. A nil base uses the system roots.
-func tlsOf(base *tls.Config, backend *config.HTTPProxy) (*tls.Config, error) {
+// backendTLS returns base with the plugin's CA and client certificates applied. A nil base uses the system roots.
+func backendTLS(base *tls.Config, backend *config.HTTPProxy) (*tls.Config, error) {
 	if backend.CACertificate == "" && backend.ClientCertificate == nil {
 		return base, nil
 	}
@@ -323,12 +323,12 @@ type targetMetrics struct {
 func newTargetMetrics() *targetMetrics {
 	return &targetMetrics{
 		requests: counter("target_calls_total",
-			"Requests sent to a backend target, whatever the result.", labelDomain, labelTarget),
+			"Requests sent to a backend target, whatever the result.", labelAPI, labelTarget),
 		failures: counter("target_failures_total",
 			"Requests to a target that got no usable response, by reason. Another target may have served them.",
-			labelDomain, labelTarget, labelReason),
+			labelAPI, labelTarget, labelReason),
 		ejections: counter("target_ejections_total",
-			"Times that a target was ejected after consecutive failures.", labelDomain, labelTarget),
+			"Times that a target was ejected after consecutive failures.", labelAPI, labelTarget),
 		failovers: newSparseCounters("target_overflows_total",
 			"Requests that moved past a target in order, by reason: cap, backoff, overloaded or unreachable.",
 			labelTarget, labelReason),
@@ -415,12 +415,12 @@ func (o *targetObserver) Changed(c upstream.Change) {
 		o.ejections.Inc()
 	}
 
-	omitted, due := o.lines[c.Event].line(time.Now())
+	omitted, due := o.lines[c.Event].allow(time.Now())
 	if !due {
 		return
 	}
 
-	args := []any{keyDomain, o.api, keyServer, o.target}
+	args := []any{keyAPI, o.api, keyServer, o.target}
 	if c.Cause != nil {
 		args = append(args, keyError, c.Cause)
 	}
@@ -441,7 +441,7 @@ type healthyTargets struct{ proxy *Proxy }
 
 var healthyDesc = prometheus.NewDesc("tollgate_proxy_target_healthy",
 	"1 if a target is in rotation, or 0 after consecutive failures or a failed health check.",
-	[]string{labelDomain, labelTarget}, nil)
+	[]string{labelAPI, labelTarget}, nil)
 
 // Describe implements prometheus.Collector.
 func (healthyTargets) Describe(to chan<- *prometheus.Desc) { to <- healthyDesc }
@@ -486,8 +486,8 @@ func (p *Proxy) Down() (list []DownTarget) {
 func (p *Proxy) ClientCertificates() map[string][]tls.Certificate {
 	all := map[string][]tls.Certificate{}
 	for key, api := range p.table.Load().apis {
-		for certs, cfg := range api.backends.secured {
-			if certs.own.Certificate != "" {
+		for certs, cfg := range api.backends.tlsConfigs {
+			if certs.client.Certificate != "" {
 				all[key] = append(all[key], cfg.Certificates...)
 			}
 		}

@@ -176,8 +176,8 @@ func (noKeys) CallerByClaim(_, _, _, _ string) (*catalog.Consumer, catalog.KeyAc
 	return nil, catalog.KeyUnknown
 }
 
-// settle applies the defaults and validates the configuration.
-func (c *Config) settle() error {
+// resolve applies the defaults and validates the configuration.
+func (c *Config) resolve() error {
 	var errs []error
 	if c.Quota == nil {
 		errs = append(errs, errors.New("Quota must not be nil"))
@@ -229,7 +229,7 @@ type Limit struct {
 // TrustedIdleTimeout depend on MaxConns and IdleTimeout, respectively.
 func Limits() []Limit {
 	var all []Limit
-	for _, l := range new(Config).settleLimits() {
+	for _, l := range new(Config).resolveLimits() {
 		all = append(all, l.Limit)
 	}
 	return all
@@ -238,8 +238,8 @@ func Limits() []Limit {
 // OutOfBounds applies the defaults and returns the settings that are out of range.
 func (c *Config) OutOfBounds() []*OutOfBounds {
 	var all []*OutOfBounds
-	for _, l := range c.settleLimits() {
-		if l.out {
+	for _, l := range c.resolveLimits() {
+		if l.outOfRange {
 			all = append(all, &OutOfBounds{Setting: l.Setting, Value: l.value, Low: l.Low, High: l.High})
 		}
 	}
@@ -249,34 +249,34 @@ func (c *Config) OutOfBounds() []*OutOfBounds {
 // resolvedLimit is a setting after its default has been applied.
 type resolvedLimit struct {
 	Limit
-	value any
-	out   bool
+	value      any
+	outOfRange bool
 }
 
-func (c *Config) settleLimits() []resolvedLimit {
+func (c *Config) resolveLimits() []resolvedLimit {
 	const kib, mib = 1 << 10, 1 << 20
 	return []resolvedLimit{
-		settle("MetricsEndpoints", &c.MetricsEndpoints, 10_000, 1, 1_000_000),
-		settle("MaxConns", &c.MaxConns, 10_000, 1, 1_000_000),
-		settle("MaxConnsPerClient", &c.MaxConnsPerClient, max(1, c.MaxConns/2), 1, 1_000_000),
-		settle("MaxCallsPerClient", &c.MaxCallsPerClient, 1_000, 1, 1_000_000),
-		settle("MaxHeader", &c.MaxHeader, 16*kib, 4*kib, mib),
-		settle("MaxHeaderFields", &c.MaxHeaderFields, 200, 10, 10_000),
-		settle("MaxRequestBody", &c.MaxRequestBody, 0, 0, 1<<40),
-		settle("BodyBuffer", &c.BodyBuffer, 64*kib, 4*kib, mib),
-		settle("BodyMemory", &c.BodyMemory, 256*mib, mib, 1<<40),
-		settle("HeaderTimeout", &c.HeaderTimeout, 10*time.Second, 10*time.Millisecond, 10*time.Minute),
-		settle("BodyTimeout", &c.BodyTimeout, 30*time.Second, 10*time.Millisecond, time.Hour),
-		settle("WriteTimeout", &c.WriteTimeout, 30*time.Second, 10*time.Millisecond, time.Hour),
-		settle("IdleTimeout", &c.IdleTimeout, time.Minute, 10*time.Millisecond, time.Hour),
-		settle("TrustedIdleTimeout", &c.TrustedIdleTimeout,
+		resolveLimit("MetricsEndpoints", &c.MetricsEndpoints, 10_000, 1, 1_000_000),
+		resolveLimit("MaxConns", &c.MaxConns, 10_000, 1, 1_000_000),
+		resolveLimit("MaxConnsPerClient", &c.MaxConnsPerClient, max(1, c.MaxConns/2), 1, 1_000_000),
+		resolveLimit("MaxCallsPerClient", &c.MaxCallsPerClient, 1_000, 1, 1_000_000),
+		resolveLimit("MaxHeader", &c.MaxHeader, 16*kib, 4*kib, mib),
+		resolveLimit("MaxHeaderFields", &c.MaxHeaderFields, 200, 10, 10_000),
+		resolveLimit("MaxRequestBody", &c.MaxRequestBody, 0, 0, 1<<40),
+		resolveLimit("BodyBuffer", &c.BodyBuffer, 64*kib, 4*kib, mib),
+		resolveLimit("BodyMemory", &c.BodyMemory, 256*mib, mib, 1<<40),
+		resolveLimit("HeaderTimeout", &c.HeaderTimeout, 10*time.Second, 10*time.Millisecond, 10*time.Minute),
+		resolveLimit("BodyTimeout", &c.BodyTimeout, 30*time.Second, 10*time.Millisecond, time.Hour),
+		resolveLimit("WriteTimeout", &c.WriteTimeout, 30*time.Second, 10*time.Millisecond, time.Hour),
+		resolveLimit("IdleTimeout", &c.IdleTimeout, time.Minute, 10*time.Millisecond, time.Hour),
+		resolveLimit("TrustedIdleTimeout", &c.TrustedIdleTimeout,
 			min(max(650*time.Second, c.IdleTimeout), time.Hour), 10*time.Millisecond, time.Hour),
-		settle("UpstreamMaxConns", &c.UpstreamMaxConns, 1_000, 1, 100_000),
-		settle("UpstreamConnWait", &c.UpstreamConnWait, 50*time.Millisecond, time.Millisecond, 10*time.Second),
-		settle("UpstreamConnectTimeout", &c.UpstreamConnectTimeout, 5*time.Second, time.Millisecond, time.Minute),
-		settle("UpstreamTimeout", &c.UpstreamTimeout, 30*time.Second, 10*time.Millisecond, time.Hour),
-		settle("UpstreamIdleTimeout", &c.UpstreamIdleTimeout, 4*time.Second, 10*time.Millisecond, 10*time.Minute),
-		settle("UpstreamMaxConnAge", &c.UpstreamMaxConnAge, 5*time.Minute, time.Second, 24*time.Hour),
+		resolveLimit("UpstreamMaxConns", &c.UpstreamMaxConns, 1_000, 1, 100_000),
+		resolveLimit("UpstreamConnWait", &c.UpstreamConnWait, 50*time.Millisecond, time.Millisecond, 10*time.Second),
+		resolveLimit("UpstreamConnectTimeout", &c.UpstreamConnectTimeout, 5*time.Second, time.Millisecond, time.Minute),
+		resolveLimit("UpstreamTimeout", &c.UpstreamTimeout, 30*time.Second, 10*time.Millisecond, time.Hour),
+		resolveLimit("UpstreamIdleTimeout", &c.UpstreamIdleTimeout, 4*time.Second, 10*time.Millisecond, 10*time.Minute),
+		resolveLimit("UpstreamMaxConnAge", &c.UpstreamMaxConnAge, 5*time.Minute, time.Second, 24*time.Hour),
 	}
 }
 
@@ -288,15 +288,15 @@ func (c *Config) maxBody() int64 {
 	return c.MaxRequestBody
 }
 
-// settle applies one setting's default and checks its range.
-func settle[T int | int64 | time.Duration](name string, v *T, preset, low, high T) resolvedLimit {
+// resolveLimit applies one setting's default and checks its range.
+func resolveLimit[T int | int64 | time.Duration](name string, v *T, preset, low, high T) resolvedLimit {
 	if *v == 0 {
 		*v = preset
 	}
 	return resolvedLimit{
-		Limit: Limit{Setting: name, Default: preset, Low: low, High: high},
-		value: *v,
-		out:   *v < low || *v > high,
+		Limit:      Limit{Setting: name, Default: preset, Low: low, High: high},
+		value:      *v,
+		outOfRange: *v < low || *v > high,
 	}
 }
 

@@ -52,7 +52,7 @@ func (p *Proxy) Publish(all []Deployment) error {
 	p.publishing.Lock()
 	defer p.publishing.Unlock()
 
-	apis, products := split(all)
+	apis, products := splitProducts(all)
 	old := p.table.Load().apis
 	next := make(map[string]*liveAPI, len(apis))
 	var fresh []*liveAPI
@@ -69,7 +69,7 @@ func (p *Proxy) Publish(all []Deployment) error {
 		}
 
 		previous := old[key]
-		included := products.of(key)
+		included := products.including(key)
 		if previous != nil && previous.isCompiledFrom(dep, included) {
 			next[key] = previous
 			continue
@@ -98,13 +98,13 @@ func (p *Proxy) Publish(all []Deployment) error {
 
 	var keyParameters plugin.KeyParameters
 	for key, api := range next {
-		keyParameters.Add(api.from.Plugins.APIKey)
+		keyParameters.Add(api.source.Plugins.APIKey)
 		if old[key] != api {
 			api.unrouted, api.series = p.metrics.requests.Of(key, api.ids)
 		}
 	}
 
-	mounts, err := mounted(apis, next)
+	mounts, err := buildMounts(apis, next)
 	errs = append(errs, err)
 	hasTOAST := slices.ContainsFunc(apis, func(dep Deployment) bool { return dep.API != nil && !dep.API.IsNative })
 	p.table.Store(&table{apis: next, mounts: mounts, keyParameters: keyParameters, hasTOAST: hasTOAST})
@@ -159,13 +159,13 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, previous *liv
 	}
 
 	api = &liveAPI{
-		proxy:    p,
-		key:      from.Key,
-		serial:   dep.Serial,
-		products: products,
-		sold:     make([]salesSeries, len(products)),
-		from:     source,
-		metrics:  p.metrics.forAPI(from.Key, p.log),
+		proxy:        p,
+		key:          from.Key,
+		serial:       dep.Serial,
+		products:     products,
+		productStats: make([]productSeries, len(products)),
+		source:       source,
+		metrics:      p.metrics.forAPI(from.Key, p.log),
 	}
 	api.secrets = dep.Secrets
 	api.lacksSecret = unusable != nil
@@ -175,7 +175,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, previous *liv
 	}
 	api.verbatim = from.VerbatimPath
 	listsOnlyHTTPS := slices.Contains(from.Schemes, "https") && !slices.Contains(from.Schemes, "http")
-	api.secure = from.HTTPSOnly || (p.cfg.RequireHTTPS && listsOnlyHTTPS)
+	api.requiresHTTPS = from.HTTPSOnly || (p.cfg.RequireHTTPS && listsOnlyHTTPS)
 	if api.errors, err = apierror.NewForm(from.Plugins.Errors); err != nil {
 		return nil, fmt.Errorf("%s: %w", config.PluginErrors, err)
 	}
@@ -212,7 +212,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, previous *liv
 // pluginEnv returns everything that an API's plugins need from the proxy. The previous backends may be nil.
 func (p *Proxy) pluginEnv(api *liveAPI, previous *backends) *plugin.Env {
 	var declares func([]byte) bool
-	if api.from.GuardRoutes {
+	if api.source.GuardRoutes {
 		declares = api.declares
 	}
 
@@ -247,10 +247,10 @@ func (p *Proxy) pluginEnv(api *liveAPI, previous *backends) *plugin.Env {
 		Providers:    api.backends.providerKeys,
 		Lingering:    &p.lingering,
 		Funds:        p.cfg.Funds,
-		Spent:        p.metrics.llm.of(api.key),
+		Spent:        p.metrics.llm.forAPI(api.key),
 		Invalid:      &api.metrics.invalid,
 		BodyBuffer:   p.cfg.BodyBuffer,
-		Spelled:      decoded,
+		Spelled:      decodePattern,
 	}
 }
 
@@ -310,9 +310,9 @@ func (p *Proxy) upstreamConfig() upstream.Config {
 	}
 }
 
-// decoded percent-decodes a pattern so that it matches httpreq.Request.Route. Regular expressions, and
+// decodePattern percent-decodes a pattern so that it matches httpreq.Request.Route. Regular expressions, and
 // characters that are special in a pattern, stay encoded.
-func decoded(pattern string) string {
+func decodePattern(pattern string) string {
 	var b strings.Builder
 	braces := 0
 	for i := 0; i < len(pattern); i++ {
@@ -345,15 +345,15 @@ type liveAPI struct {
 	serial uint64
 	// products lists the products that include this API.
 	products []plugin.Product
-	// sold counts requests per product, in the same order as products.
-	sold       []salesSeries
-	routes     *route.Table
-	plugins    *plugin.API
-	chains     []*plugin.Chain // indexed by route.Route.Index, like the next four fields; nil if closed
-	ids        []string        // endpoint IDs
-	series     []*telemetry.Series
-	bodyLimits []bodyLimit
-	bases      [][]byte // results of baseOf; nil if the API has no public URLs
+	// productStats counts requests per product, in the same order as products.
+	productStats []productSeries
+	routes       *route.Table
+	plugins      *plugin.API
+	chains       []*plugin.Chain // indexed by route.Route.Index, like the next four fields; nil if closed
+	ids          []string        // endpoint IDs
+	series       []*telemetry.Series
+	bodyLimits   []bodyLimit
+	bases        [][]byte // results of baseOf; nil if the API has no public URLs
 	// tools maps the IDs of MCP tool entries to their indexes in ids and series, where they follow the endpoints.
 	tools map[string]int
 	// metadata serves the public URL metadataURL. It is nil if the API has no protected resource.
@@ -363,8 +363,8 @@ type liveAPI struct {
 	unrouted *telemetry.Series
 	backends *backends
 	metrics  *apiMetrics
-	// secure is true if the API requires HTTPS.
-	secure bool
+	// requiresHTTPS is true if the API requires HTTPS.
+	requiresHTTPS bool
 	// verbatim is config.API.VerbatimPath.
 	verbatim bool
 	// lacksSecret is true if the API cannot be served with secrets, which is Deployment.Secrets.
@@ -372,8 +372,8 @@ type liveAPI struct {
 	secrets     map[string]string
 	// errors formats the gateway's error responses.
 	errors *apierror.Form
-	// from is the source document, without the values of secrets. The request path rarely reads it.
-	from *config.API
+	// source is the source document, without the values of secrets. The request path rarely reads it.
+	source *config.API
 
 	// inFlight counts references to the API, and retired is set once it has been replaced or removed.
 	inFlight atomic.Int64
@@ -400,7 +400,7 @@ func (a *liveAPI) release() {
 func (a *liveAPI) retire() {
 	a.retired.Store(true)
 	a.backends.stop()
-	a.retireSold()
+	a.retireProductStats()
 	if a.inFlight.Load() == 0 {
 		a.backends.closeIdle()
 	}
@@ -434,7 +434,7 @@ func (a *liveAPI) servesWith(target []byte, fits func(pattern string) bool) bool
 	}
 
 	for _, method := range [...]string{"GET", "POST", "PUT", "DELETE", "HEAD", "PATCH"} {
-		if i, ok := a.routes.Find(method, path); ok && a.chains[i] != nil && fits(a.from.Endpoints[i].Pattern) {
+		if i, ok := a.routes.Find(method, path); ok && a.chains[i] != nil && fits(a.source.Endpoints[i].Pattern) {
 			return true
 		}
 	}
@@ -465,10 +465,10 @@ func (a *liveAPI) Opened(change float64) {
 // Deployed implements server.Owner.
 func (a *liveAPI) Deployed() bool { return a.proxy.table.Load().apis[a.key] != nil }
 
-// mounted builds the table that maps URLs to APIs. Current documents never share a public URL, but an API that
+// buildMounts builds the table that maps URLs to APIs. Current documents never share a public URL, but an API that
 // failed to compile is still serving an older document. Such an API's URLs are added last, so that they lose
 // any conflict.
-func mounted(deployed []Deployment, served map[string]*liveAPI) (t vhost.Table[*liveAPI], err error) {
+func buildMounts(deployed []Deployment, served map[string]*liveAPI) (t vhost.Table[*liveAPI], err error) {
 	var errs []error
 	for _, outdated := range []bool{false, true} {
 		for _, dep := range deployed {
@@ -480,16 +480,16 @@ func mounted(deployed []Deployment, served map[string]*liveAPI) (t vhost.Table[*
 				continue
 			}
 
-			if !api.from.OnlyPublicURLs {
+			if !api.source.OnlyPublicURLs {
 				t.SetKey(api.key, api)
 			}
-			if api.from.GuardRoutes {
+			if api.source.GuardRoutes {
 				t.Guard(api)
 			}
-			if api.from.RequireSlash {
+			if api.source.RequireSlash {
 				t.RequireSlash(api)
 			}
-			for _, u := range api.from.Mounts() {
+			for _, u := range api.source.Mounts() {
 				if !t.Add(u.Host, u.Path, u.String(), api) {
 					errs = append(errs, fmt.Errorf("API %s: its previous revision has the public URL %s, which now belongs to another API",
 						api.key, u))
@@ -571,72 +571,72 @@ func baseOf(from *config.HTTPProxy) []byte {
 }
 
 // products lists the deployed products, sorted by name.
-type products []offer
+type products []productEntry
 
-// offer is a product's definition, prepared for comparing it with every API.
-type offer struct {
-	from   *config.API
-	limits []quota.Limit
-	takes  func(api string) bool
+// productEntry is a product's definition, prepared for comparing it with every API.
+type productEntry struct {
+	source   *config.API
+	limits   []quota.Limit
+	includes func(api string) bool
 }
 
-// split separates APIs from products.
-func split(all []Deployment) (apis []Deployment, offers products) {
+// splitProducts separates APIs from products.
+func splitProducts(all []Deployment) (apis []Deployment, offers products) {
 	for _, dep := range all {
 		if dep.API != nil && dep.API.Product != nil {
-			offers = append(offers, offer{from: dep.API, limits: dep.API.AllLimits(), takes: dep.API.Product.Index()})
+			offers = append(offers, productEntry{source: dep.API, limits: dep.API.AllLimits(), includes: dep.API.Product.Index()})
 		} else {
 			apis = append(apis, dep)
 		}
 	}
-	slices.SortFunc(offers, func(a, b offer) int { return strings.Compare(a.from.Key, b.from.Key) })
+	slices.SortFunc(offers, func(a, b productEntry) int { return strings.Compare(a.source.Key, b.source.Key) })
 	return apis, offers
 }
 
-// of returns the products that include an API.
-func (p products) of(api string) (list []plugin.Product) {
+// including returns the products that include an API.
+func (p products) including(api string) (list []plugin.Product) {
 	for i := range p {
-		if p[i].takes(api) {
-			list = append(list, plugin.ProductOf(p[i].from, p[i].limits, api))
+		if p[i].includes(api) {
+			list = append(list, plugin.ProductOf(p[i].source, p[i].limits, api))
 		}
 	}
 	return list
 }
 
-// salesSeries counts the requests that one product's consumers send to an API. In the statistics, the product
+// productSeries counts the requests that one product's consumers send to an API. In the statistics, the product
 // appears as an API, and each API that it includes appears as an endpoint. The series is created on first use,
 // because a product may include many APIs that are never called.
-type salesSeries struct {
+type productSeries struct {
 	atomic.Pointer[reqstats.Series]
 }
 
-// soldBy returns the series for a product's requests, or nil if the product does not include this API.
-func (a *liveAPI) soldBy(product string) *reqstats.Series {
+// seriesForProduct returns the series for a product's requests, or nil if the product does not include this API.
+func (a *liveAPI) seriesForProduct(product string) *reqstats.Series {
 	i, ok := slices.BinarySearchFunc(a.products, product, func(p plugin.Product, key string) int {
 		return strings.Compare(p.Key, key)
 	})
 	if !ok {
 		return nil
 	}
-	if s := a.sold[i].Load(); s != nil {
+	if s := a.productStats[i].Load(); s != nil {
 		return s
 	}
 
 	stats := a.proxy.cfg.Stats
 	s := stats.Series(product, a.key)
-	if !a.sold[i].CompareAndSwap(nil, s) {
+	if !a.productStats[i].CompareAndSwap(nil, s) {
 		stats.Retire(s) // another request won the race
-		return a.sold[i].Load()
+		return a.productStats[i].Load()
 	}
-	if a.retired.Load() { // retireSold may have missed the series
+	if a.retired.Load() { // retireProductStats may have missed the series
 		stats.Retire(s)
 	}
 	return s
 }
 
-// retireSold retires the series that soldBy created. The API must already be retired.
-func (a *liveAPI) retireSold() {
-	for i := range a.sold {
-		a.proxy.cfg.Stats.Retire(a.sold[i].Load())
+// retireProductStats retires the series that seriesForProduct created. The API must already be retired.
+func (a *liveAPI) retireProductStats() {
+	for i := range a.productStats {
+		a.proxy.cfg.Stats.Retire(a.productStats[i].Load())
 	}
 }

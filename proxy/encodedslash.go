@@ -25,7 +25,7 @@ func (e *exchange) checkEncodedSlashes() error {
 		r.Salvage(&e.head)
 	}
 
-	if api := e.addressee(); api != nil && api.from.AllowEncodedSlashes {
+	if api := e.targetAPI(); api != nil && api.source.AllowEncodedSlashes {
 		return err
 	}
 	if err == nil {
@@ -36,7 +36,7 @@ func (e *exchange) checkEncodedSlashes() error {
 
 // checkDecodedMount returns an error unless the decoded path belongs to the same URL of the same API.
 func (t *table) checkDecodedMount(r *httpreq.Request, found vhost.Found[*liveAPI]) error {
-	if !found.API.from.AllowEncodedSlashes { // there was a deploy since checkEncodedSlashes
+	if !found.API.source.AllowEncodedSlashes { // there was a deploy since checkEncodedSlashes
 		return httpreq.ErrSlash
 	}
 	other, ok, err := t.mounts.Find(r.Host, r.Unescaped, r.Unescaped)
@@ -56,6 +56,6 @@ func (e *exchange) decodesToEndpoint(i int) bool {
 		other = i
 	}
 
-	harmless := other == i || (api.ids[other] == "/**" && api.from.Endpoints[i].ExtendsCatchAll)
+	harmless := other == i || (api.ids[other] == "/**" && api.source.Endpoints[i].ExtendsCatchAll)
 	return harmless && !api.routes.Ambiguous(method, path, other)
 }

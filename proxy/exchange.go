@@ -71,8 +71,8 @@ type progress struct {
 	decoded *body.Held
 	// upload is the request body if it streams. Plugins may wrap it in Upstream.Coming.
 	upload *body.Upload
-	// read is true once reading of the body has started.
-	read bool
+	// bodyStarted is true once reading of the body has started.
+	bodyStarted bool
 	// matched and waiting are only needed if the request waits.
 	matched match
 	waiting waitingBody
@@ -81,7 +81,7 @@ type progress struct {
 func (p *Proxy) begin(downstream server.Downstream) *exchange {
 	e := p.requests.Get().(*exchange)
 	e.downstream = downstream
-	e.name()
+	e.setVia()
 	e.series = p.metrics.requests.Unknown
 	return e
 }
@@ -113,8 +113,8 @@ func (p *Proxy) release(e *exchange) {
 	p.requests.Put(e)
 }
 
-// whole runs the request pipeline. Every check that doesn't need the body runs before the body is read.
-func (e *exchange) whole() error {
+// run runs the request pipeline. Every check that doesn't need the body runs before the body is read.
+func (e *exchange) run() error {
 	if err := e.admit(); err != nil || e.responded {
 		return err
 	}
@@ -123,7 +123,7 @@ func (e *exchange) whole() error {
 	}
 
 	e.guardUpload()
-	err := e.unlessLeft(e.chain.Finish(&e.Exchange))
+	err := e.absorbDisconnect(e.chain.Finish(&e.Exchange))
 	if err != nil {
 		var uploadErr *upstream.SourceError
 		if errors.As(err, &uploadErr) {
@@ -139,7 +139,7 @@ func (e *exchange) whole() error {
 func (e *exchange) locate() error {
 	err := e.check(e.downstream.ReadHead(&e.head))
 	e.identify(err == nil)
-	e.settleID()
+	e.assignID()
 	e.beginTrace()
 	if e.Request.Asterisk {
 		return err
@@ -185,8 +185,8 @@ func (e *exchange) salvage(err error) error {
 	return err
 }
 
-// addressee returns the API that the request is for, or nil, without changing the request.
-func (e *exchange) addressee() *liveAPI {
+// targetAPI returns the API that the request is for, or nil, without changing the request.
+func (e *exchange) targetAPI() *liveAPI {
 	r := &e.Request
 	if len(r.Path) == 0 {
 		return nil
@@ -205,7 +205,7 @@ func (e *exchange) checkExtension() error {
 	if err != nil {
 		err = e.salvage(err)
 	}
-	if api := e.addressee(); api != nil && api.routes.TakesAnyMethod() {
+	if api := e.targetAPI(); api != nil && api.routes.TakesAnyMethod() {
 		return err
 	}
 
@@ -236,12 +236,12 @@ func (e *exchange) admit() error {
 		return apierror.TooManyCalls
 	case err != nil:
 		return err
-	case e.circles():
+	case e.isLooping():
 		return apierror.Loop
 	case e.Request.Asterisk:
-		e.options()
+		e.respondToAsterisk()
 		return nil
-	case e.api.secure && e.Upstream.Forwarded.Scheme != "https":
+	case e.api.requiresHTTPS && e.Upstream.Forwarded.Scheme != "https":
 		return apierror.HTTPSRequired
 	case e.isForMetadata():
 		e.responded, err = e.api.metadata.Admit(&e.Exchange)
@@ -278,7 +278,7 @@ func (e *exchange) admit() error {
 	if err == nil && !e.responded && e.Request.Method == "OPTIONS" {
 		e.countForward()
 	}
-	return e.unlessLeft(err)
+	return e.absorbDisconnect(err)
 }
 
 // isForMetadata reports whether the request is for the API's resource metadata, which lies outside its routes.
@@ -329,8 +329,8 @@ func (e *exchange) prepare() {
 	}
 }
 
-// leave runs the API-level response plugins, which see every response, including errors.
-func (e *exchange) leave() error {
+// runResponsePlugins runs the API-level response plugins, which see every response, including errors.
+func (e *exchange) runResponsePlugins() error {
 	if e.api != nil && !e.isForMetadata() {
 		e.api.plugins.Return(&e.Exchange)
 	}
@@ -349,8 +349,8 @@ func (e *exchange) sender() (consumer *catalog.Consumer, product string) {
 	return consumer, product
 }
 
-// key returns the API name for logging, or "" if it is not known yet.
-func (e *exchange) key() string {
+// apiName returns the API name for logging, or "" if it is not known yet.
+func (e *exchange) apiName() string {
 	if e.api == nil {
 		return ""
 	}
@@ -402,8 +402,8 @@ func (e *exchange) methods() (list []byte) {
 	return bytes.TrimPrefix(list, []byte(", "))
 }
 
-// options responds to OPTIONS *, which asks about the gateway as a whole.
-func (e *exchange) options() {
+// respondToAsterisk responds to OPTIONS *, which asks about the gateway as a whole.
+func (e *exchange) respondToAsterisk() {
 	e.Response.Make(fasthttp.StatusOK, nil)
 	e.Response.Add(allow, allMethods)
 	e.responded = true
@@ -419,15 +419,15 @@ func viaOf(cluster string) []byte {
 	return []byte("1.1 tollgate-" + hex.EncodeToString(sum[:4]))
 }
 
-// name sets the exchange's Via entry.
-func (e *exchange) name() {
+// setVia sets the exchange's Via entry.
+func (e *exchange) setVia() {
 	if via := e.proxy.via.Load(); via != nil {
 		e.Via = *via
 	}
 }
 
-// circles reports whether the request is in a forwarding loop.
-func (e *exchange) circles() bool {
+// isLooping reports whether the request is in a forwarding loop.
+func (e *exchange) isLooping() bool {
 	passes := 0
 	name := e.Via[min(len("1.1"), len(e.Via)):] // ignore the HTTP version
 	for i := range e.Request.Fields {

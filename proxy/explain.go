@@ -103,11 +103,11 @@ type ExplainedRequest struct {
 // r.Counters, but contacts no backend and has no side effects.
 func (p *Proxy) Explain(r ExplainRequest) Explanation {
 	e := &exchange{progress: progress{proxy: p}}
-	e.name()
+	e.setVia()
 	var owners []string
 	e.RecordOwners(&owners)
 
-	result := e.explained(p.explain(e, r))
+	result := e.withStatusOverrides(p.explain(e, r))
 	result.Owners = owners
 	if masked := e.keyParameters().Mask([]byte(r.URL)); masked != r.URL {
 		result.MaskedURL = masked
@@ -117,7 +117,7 @@ func (p *Proxy) Explain(r ExplainRequest) Explanation {
 
 func (p *Proxy) explain(e *exchange, r ExplainRequest) Explanation {
 	result := Explanation{Plugins: []plugin.Finding{}}
-	if err := e.pretend(r); err != nil {
+	if err := e.simulateRequest(r); err != nil {
 		e.api, _ = e.mount()
 		return result.rejectedWith(err)
 	}
@@ -138,17 +138,17 @@ func (p *Proxy) explain(e *exchange, r ExplainRequest) Explanation {
 	e.api = api
 	e.Counters = r.Counters
 	e.InFlight = r.InFlight
-	if e.circles() {
+	if e.isLooping() {
 		return result.rejectedWith(apierror.Loop)
 	}
 	if r.FindConsumer != nil {
 		e.Assume(r.FindConsumer(api.key))
 	}
 	e.NativeTerms = r.Native != nil && r.Native(api.key)
-	e.CostUnit = config.DollarsIf(api.from.Plugins.LLM != nil)
-	result.API = &ExplainedAPI{Key: api.key, Name: api.from.Name, PublicURL: e.publicURL, Native: e.NativeTerms}
+	e.CostUnit = config.DollarsIf(api.source.Plugins.LLM != nil)
+	result.API = &ExplainedAPI{Key: api.key, Name: api.source.Name, PublicURL: e.publicURL, Native: e.NativeTerms}
 
-	if api.secure && e.Upstream.Forwarded.Scheme == "http" {
+	if api.requiresHTTPS && e.Upstream.Forwarded.Scheme == "http" {
 		return result.rejectedWith(apierror.HTTPSRequired)
 	}
 	if e.isForMetadata() {
@@ -178,9 +178,9 @@ func (p *Proxy) explain(e *exchange, r ExplainRequest) Explanation {
 	return result
 }
 
-// pretend fills in the exchange from a hypothetical request, using the same parser and validation as for a real
+// simulateRequest fills in the exchange from a hypothetical request, using the same parser and validation as for a real
 // one.
-func (e *exchange) pretend(r ExplainRequest) error {
+func (e *exchange) simulateRequest(r ExplainRequest) error {
 	var block []byte
 	protocol := "HTTP/1.0" // does not require Host
 	host := wholeURL.FindStringSubmatch(r.URL)
@@ -212,16 +212,16 @@ func (e *exchange) pretend(r ExplainRequest) error {
 	if e.ID == nil {
 		e.ID = anyID
 	}
-	e.pretendFrom(subnet.Plain(r.ClientIP))
+	e.simulatePeer(subnet.Plain(r.ClientIP))
 	return nil
 }
 
 // wholeURL extracts the host from an absolute URL.
 var wholeURL = regexp.MustCompile(`^(?i:https?)://([^/?#@\s]+)`)
 
-// pretendFrom is the equivalent of identify for a hypothetical request. It uses the listener's scheme, but
+// simulatePeer is the equivalent of identify for a hypothetical request. It uses the listener's scheme, but
 // leaves the scheme unknown if a trusted proxy might have overridden it.
-func (e *exchange) pretendFrom(peer netip.Addr) {
+func (e *exchange) simulatePeer(peer netip.Addr) {
 	f := &e.Upstream.Forwarded
 	f.Scheme = "http"
 	f.Host = e.Request.Host
@@ -235,7 +235,7 @@ func (e *exchange) pretendFrom(peer netip.Addr) {
 		f.Client = text
 		f.Peer = text
 		if e.proxy.trusted.Contains(peer) {
-			e.believe(f)
+			e.applyForwarded(f)
 		}
 	case len(e.proxy.trusted) > 0 && schemeOf(e.Request.Fields) != "":
 		f.Scheme = ""
@@ -271,7 +271,7 @@ func (e *exchange) explainEndpoint() *ExplainedEndpoint {
 	method, pattern := config.SplitEndpointID(e.endpoint)
 	endpoint := &ExplainedEndpoint{Method: method, Pattern: pattern, Variables: map[string]string{}}
 	i := slices.Index(e.api.ids, e.endpoint)
-	from := &e.api.from.Endpoints[i]
+	from := &e.api.source.Endpoints[i]
 	endpoint.Closed = from.Closed
 	if from.Route != e.endpoint {
 		endpoint.Route = from.Route
@@ -315,7 +315,7 @@ func (e *exchange) explainUpstream() *ExplainedRequest {
 		request.SetHeaders["X-Request-Id"] = string(u.ID)
 	}
 
-	configured := e.api.from.Endpoints[slices.Index(e.api.ids, e.endpoint)].Plugins.Header
+	configured := e.api.source.Endpoints[slices.Index(e.api.ids, e.endpoint)].Plugins.Header
 	for line := range strings.Lines(string(u.Set) + string(u.Consumer) + string(u.Claims)) {
 		name, value, _ := strings.Cut(line, ": ")
 		if configured.HasSecret(name) {

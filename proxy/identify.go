@@ -29,13 +29,13 @@ func (e *exchange) identify(readable bool) {
 	if !peer.Trusted || !readable {
 		e.counted = peer.Client.Begin()
 	} else {
-		e.believe(f)
+		e.applyForwarded(f)
 		e.counted = e.proxy.clients.Begin(e.Client)
 	}
 }
 
-// believe applies the X-Forwarded-* headers from a trusted proxy.
-func (e *exchange) believe(f *upstream.Forwarded) {
+// applyForwarded applies the X-Forwarded-* headers from a trusted proxy.
+func (e *exchange) applyForwarded(f *upstream.Forwarded) {
 	fields := e.Request.Fields
 	f.Chain = true
 	if client := clientOf(fields, e.Client, e.proxy.trusted); client != e.Client {
@@ -192,8 +192,8 @@ const maxRequestID = 128
 
 var requestIDName = []byte("X-Request-Id")
 
-// settleID uses the client's request ID if it sent exactly one valid ID, and generates one otherwise.
-func (e *exchange) settleID() {
+// assignID uses the client's request ID if it sent exactly one valid ID, and generates one otherwise.
+func (e *exchange) assignID() {
 	e.ID = givenID(e.Request.Fields)
 	if e.ID == nil {
 		e.ID = newID(&e.freshID)
@@ -235,8 +235,8 @@ func newID(buf *[2 * 16]byte) []byte {
 	return buf[:]
 }
 
-// tellID adds the request ID to the response, unless a plugin has already set one.
-func (e *exchange) tellID() {
+// addIDHeader adds the request ID to the response, unless a plugin has already set one.
+func (e *exchange) addIDHeader() {
 	if _, ok := e.Response.Fields.First(header.RequestID); !ok {
 		e.Response.Fields = append(e.Response.Fields, header.Field{Name: requestIDName, Value: e.ID, Traits: header.RequestID})
 	}

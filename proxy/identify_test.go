@@ -416,7 +416,7 @@ func FuzzForwarded(f *testing.F) {
 			return
 		}
 		p.cfg.ClientTLS = nil
-		c.pretendFrom(peer)
+		c.simulatePeer(peer)
 		want := peer
 		for entries := strings.Split("10.9.9.9,"+forwardedFor, ","); len(entries) > 0 && trusted.Contains(want); entries = entries[:len(entries)-1] {
 			addr, ok := obviousEntry(strings.Trim(entries[len(entries)-1], " \t"))

@@ -19,7 +19,7 @@ import (
 
 // Metric labels. Each has a bounded set of values.
 const (
-	labelDomain = "domain" // empty if the request matched no API
+	labelAPI    = "domain" // empty if the request matched no API
 	labelTarget = "target" // a backend's host and port
 	labelReason = "reason" // an upstream.Reason, or why a connection was rejected
 	// labelLevel is a quota's level, and labelProduct is the caller's product, if any.
@@ -28,31 +28,31 @@ const (
 
 // metrics holds the data plane's metrics.
 type metrics struct {
-	requests      *telemetry.Metrics
-	seconds       *prometheus.HistogramVec
-	failures      *prometheus.CounterVec
-	retries       *prometheus.CounterVec
-	notRetried    *prometheus.CounterVec
-	preSeconds    *prometheus.HistogramVec
-	preFailures   *prometheus.CounterVec
-	preEnded      *prometheus.CounterVec
-	admitted      *prometheus.CounterVec
-	shadowed      *prometheus.CounterVec
-	overQuota     *sparseCounters
-	unsettled     *prometheus.CounterVec
-	overReserve   *prometheus.CounterVec
-	invalid       *prometheus.CounterVec
-	running       *runningMetrics
-	llm           *llmMetrics
-	panics        prometheus.Counter
-	connections   prometheus.Gauge
-	turnedAway    *prometheus.CounterVec
-	unbegun       *prometheus.CounterVec
-	bodyBytes     prometheus.GaugeFunc
-	responseBytes prometheus.GaugeFunc
-	acceptPause   prometheus.Counter
-	tunnels       *prometheus.GaugeVec
-	targets       *targetMetrics
+	requests          *telemetry.Metrics
+	seconds           *prometheus.HistogramVec
+	failures          *prometheus.CounterVec
+	retries           *prometheus.CounterVec
+	notRetried        *prometheus.CounterVec
+	preSeconds        *prometheus.HistogramVec
+	preFailures       *prometheus.CounterVec
+	preEnded          *prometheus.CounterVec
+	admitted          *prometheus.CounterVec
+	shadowed          *prometheus.CounterVec
+	overQuota         *sparseCounters
+	unsettled         *prometheus.CounterVec
+	overReserve       *prometheus.CounterVec
+	invalid           *prometheus.CounterVec
+	running           *runningMetrics
+	llm               *llmMetrics
+	panics            prometheus.Counter
+	connections       prometheus.Gauge
+	connsRejected     *prometheus.CounterVec
+	handshakeFailures *prometheus.CounterVec
+	bodyBytes         prometheus.GaugeFunc
+	responseBytes     prometheus.GaugeFunc
+	acceptPause       prometheus.Counter
+	tunnels           *prometheus.GaugeVec
+	targets           *targetMetrics
 }
 
 func counter(name, help string, labels ...string) *prometheus.CounterVec {
@@ -83,35 +83,35 @@ func newMetrics(
 	m := &metrics{
 		requests: telemetry.NewMetrics(endpoints, stats),
 		seconds: histogram("upstream_seconds",
-			"Time to receive a backend's response, excluding any part that is streamed.", labelDomain),
+			"Time to receive a backend's response, excluding any part that is streamed.", labelAPI),
 		failures: counter("upstream_failures_total",
-			"Backend requests that got no usable response, by reason.", labelDomain, labelReason),
+			"Backend requests that got no usable response, by reason.", labelAPI, labelReason),
 		retries: counter("upstream_retries_total",
 			"Requests that the node retried, either because of the retries setting or because a reused connection"+
 				" was closed.",
-			labelDomain),
+			labelAPI),
 		notRetried: counter("upstream_retries_refused_total",
 			"Retries that were skipped because a fifth of the API's in-flight requests were already retries.",
-			labelDomain),
+			labelAPI),
 		preSeconds: histogram("pre_api_seconds",
-			"Time to receive the complete response from a pre-check or forward auth service.", labelDomain),
+			"Time to receive the complete response from a pre-check or forward auth service.", labelAPI),
 		preFailures: counter("pre_api_failures_total",
-			"Pre-check and forward auth requests that got no response, by reason.", labelDomain, labelReason),
+			"Pre-check and forward auth requests that got no response, by reason.", labelAPI, labelReason),
 		preEnded: counter("pre_api_answers_total",
-			"Requests that a pre-check or forward auth service rejected with its own response.", labelDomain),
+			"Requests that a pre-check or forward auth service rejected with its own response.", labelAPI),
 		admitted: counter("quota_unavailable_admitted_total",
-			"Requests admitted without a quota decision because the limit fails open.", labelDomain),
+			"Requests admitted without a quota decision because the limit fails open.", labelAPI),
 		shadowed: counter("quota_shadow_refused_total",
-			"Requests that a shadow limit would have rejected.", labelDomain),
+			"Requests that a shadow limit would have rejected.", labelAPI),
 		overQuota: newSparseCounters("quota_refused_total",
 			"Requests rejected by a quota, by the quota's level (product, domain or endpoint) and the consumer's product.",
 			labelLevel, labelProduct),
 		unsettled: counter("quota_unsettled_total",
-			"Responses that did not report their cost, so the whole reservation was charged.", labelDomain),
+			"Responses that did not report their cost, so the whole reservation was charged.", labelAPI),
 		overReserve: counter("quota_over_reserve_units_total",
-			"Units charged in excess of the reservation.", labelDomain),
+			"Units charged in excess of the reservation.", labelAPI),
 		invalid: counter("invalid_requests_total",
-			"Requests that failed validation, whether they were rejected or only reported.", labelDomain),
+			"Requests that failed validation, whether they were rejected or only reported.", labelAPI),
 		running: newRunningMetrics(),
 		llm:     newLLMMetrics(),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
@@ -126,10 +126,10 @@ func newMetrics(
 			Name:      "connections",
 			Help:      "Open client connections (limit: --max-conns).",
 		}),
-		turnedAway: counter("connections_refused_total",
+		connsRejected: counter("connections_refused_total",
 			"Rejected client connections, by reason: full (--max-conns), client (--max-conns-per-client) or stopping.",
 			labelReason),
-		unbegun: counter("connections_unbegun_total",
+		handshakeFailures: counter("connections_unbegun_total",
 			"Client connections that closed before their first request, by reason: tls (the handshake failed or "+
 				"timed out) or proxyProtocol (the PROXY header was missing, invalid or late).",
 			labelReason),
@@ -156,14 +156,14 @@ func newMetrics(
 			Subsystem: "proxy",
 			Name:      "upgraded_connections",
 			Help:      "Open client connections that were upgraded to another protocol, such as WebSocket.",
-		}, []string{labelDomain}),
+		}, []string{labelAPI}),
 	}
 
 	for _, step := range []string{http1.FailedTLS, http1.FailedProxy} {
-		m.unbegun.WithLabelValues(step) // export the series from the start
+		m.handshakeFailures.WithLabelValues(step) // export the series from the start
 	}
 	for _, reason := range []string{clientlimit.Full, clientlimit.TooMany, clientlimit.Stopping} {
-		m.turnedAway.WithLabelValues(reason) // so that the first rejection shows as an increase
+		m.connsRejected.WithLabelValues(reason) // so that the first rejection shows as an increase
 	}
 
 	m.targets = newTargetMetrics()
@@ -172,7 +172,7 @@ func newMetrics(
 		m.requests, m.seconds, m.failures, m.retries, m.notRetried,
 		m.preSeconds, m.preFailures, m.preEnded,
 		m.admitted, m.shadowed, m.overQuota, m.unsettled, m.overReserve,
-		m.invalid, m.panics, m.connections, m.turnedAway, m.unbegun,
+		m.invalid, m.panics, m.connections, m.connsRejected, m.handshakeFailures,
 		m.bodyBytes, m.responseBytes, m.acceptPause, m.tunnels,
 	}
 	for _, c := range slices.Concat(all, m.targets.collectors(), m.running.collectors(), m.llm.collectors()) {
@@ -215,7 +215,7 @@ func (m *metrics) forAPI(key string, log *slog.Logger) *apiMetrics {
 		overReserve: m.overReserve.WithLabelValues(key),
 		notRetried:  m.notRetried.WithLabelValues(key),
 		overQuota: func(product string, scope quota.Scope) {
-			m.overQuota.inc(key, levels[scope], product)
+			m.overQuota.inc(key, scopeNames[scope], product)
 		},
 		tunnels: m.tunnels.WithLabelValues(key),
 		invalid: invalidRequests{total: m.invalid.WithLabelValues(key), log: log, api: key},
@@ -283,13 +283,13 @@ func newRunningMetrics() *runningMetrics {
 			Subsystem: "proxy",
 			Name:      name,
 			Help:      help,
-		}, []string{labelDomain})
+		}, []string{labelAPI})
 	}
 	return &runningMetrics{
 		running: gauge("concurrency_running", "Requests on this node that hold a concurrency slot."),
 		waiting: gauge("concurrency_waiting", "Requests on this node that are waiting for a concurrency slot."),
 		waited: histogram("concurrency_wait_seconds",
-			"Time spent waiting for a concurrency slot, excluding requests that got one immediately.", labelDomain),
+			"Time spent waiting for a concurrency slot, excluding requests that got one immediately.", labelAPI),
 		rejected: newSparseCounters("concurrency_refused_total",
 			"Requests rejected by a concurrency limit, by the limit's level (product, domain or endpoint) and the"+
 				" consumer's product.",
@@ -320,7 +320,7 @@ func (m *runningMetrics) forAPI(key string) runningRequests {
 		running:  m.running.WithLabelValues(key),
 		waiting:  m.waiting.WithLabelValues(key),
 		waited:   m.waited.WithLabelValues(key),
-		rejected: func(product string, scope quota.Scope) { m.rejected.inc(key, levels[scope], product) },
+		rejected: func(product string, scope quota.Scope) { m.rejected.inc(key, scopeNames[scope], product) },
 	}
 }
 

@@ -20,12 +20,12 @@ func newLLMMetrics() *llmMetrics {
 	return &llmMetrics{
 		requests: counter("llm_requests_total",
 			"LLM requests that a provider has taken, by whether their cost was estimated.",
-			labelDomain, provider, model, "estimated"),
+			labelAPI, provider, model, "estimated"),
 		tokens: counter("llm_tokens_total",
 			"Tokens charged, by kind: input, cachedInput, cacheWrite, cacheWrite1h, output or reasoning.",
-			labelDomain, provider, model, "kind"),
+			labelAPI, provider, model, "kind"),
 		dollars: counter("llm_cost_dollars_total",
-			"Dollars charged for LLM requests. The model is the entry of llm.prices.", labelDomain, provider, model),
+			"Dollars charged for LLM requests. The model is the entry of llm.prices.", labelAPI, provider, model),
 	}
 }
 
@@ -33,8 +33,8 @@ func (m *llmMetrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.requests, m.tokens, m.dollars}
 }
 
-// of returns an API's plugin.Env.Spent.
-func (m *llmMetrics) of(key string) func(provider, model string, bill *accesslog.LLM) {
+// forAPI returns an API's plugin.Env.Spent.
+func (m *llmMetrics) forAPI(key string) func(provider, model string, bill *accesslog.LLM) {
 	return func(provider, model string, bill *accesslog.LLM) {
 		m.requests.WithLabelValues(key, provider, model, strconv.FormatBool(bill.Estimated)).Inc()
 		m.dollars.WithLabelValues(key, provider, model).Add(float64(bill.Units) / config.UnitsPerDollar)
@@ -47,6 +47,6 @@ func (m *llmMetrics) of(key string) func(provider, model string, bill *accesslog
 // forget deletes an API's series.
 func (m *llmMetrics) forget(key string) {
 	for _, c := range []*prometheus.CounterVec{m.requests, m.tokens, m.dollars} {
-		c.DeletePartialMatch(prometheus.Labels{labelDomain: key})
+		c.DeletePartialMatch(prometheus.Labels{labelAPI: key})
 	}
 }

@@ -17,7 +17,7 @@ type sparseCounters struct {
 
 func newSparseCounters(name, help, first, second string) *sparseCounters {
 	return &sparseCounters{
-		CounterVec: counter(name, help, labelDomain, first, second),
+		CounterVec: counter(name, help, labelAPI, first, second),
 		series:     map[string]map[[2]string]prometheus.Counter{},
 	}
 }

@@ -15,7 +15,7 @@ import (
 func routesOf(endpoints []config.Endpoint) []route.Route {
 	routes := make([]route.Route, len(endpoints))
 	for i := range endpoints {
-		routes[i] = route.Route{Method: endpoints[i].Method, Pattern: decoded(endpoints[i].Pattern), Index: i}
+		routes[i] = route.Route{Method: endpoints[i].Method, Pattern: decodePattern(endpoints[i].Pattern), Index: i}
 	}
 	return routes
 }
@@ -75,7 +75,7 @@ func pathHint(pattern string) string {
 			"those three characters, encoded as %%25%s; write {name} for a variable or ? for any character",
 			m, m[1:])
 	}
-	if fault := gateFault(plain); fault != "" {
+	if fault := validationError(plain); fault != "" {
 		return "no request reaches this route: the gateway rejects it with error 40000 (" + fault + "); remove that from the path"
 	}
 
@@ -149,9 +149,9 @@ func withoutVariables(pattern string) (plain string, names []string) {
 	return b.String(), names
 }
 
-// gateFault replaces the wildcards in a pattern to form a sample path, and returns the reason why request
+// validationError replaces the wildcards in a pattern to form a sample path, and returns the reason why request
 // validation would reject that path, if any.
-func gateFault(plain string) string {
+func validationError(plain string) string {
 	var target []byte
 	for _, c := range []byte(plain) {
 		switch {

@@ -39,7 +39,7 @@ func (e *exchange) reject(rejection *apierror.Sealed) {
 		resp.Make(status, e.LLMError(rejection, status))
 		resp.Add(contentType, jsonType)
 	} else {
-		occasion := apierror.Occasion{RequestID: e.ID, RetryAfter: e.RetryAfter, IsNative: e.api != nil && e.api.from.IsNative}
+		occasion := apierror.Occasion{RequestID: e.ID, RetryAfter: e.RetryAfter, IsNative: e.api != nil && e.api.source.IsNative}
 		if limit, isPublic := e.Exceeded(); isPublic {
 			occasion.Limit = limit
 		}
@@ -58,7 +58,7 @@ func (e *exchange) reject(rejection *apierror.Sealed) {
 	if e.RetryAfter > 0 {
 		resp.Add(retryAfter, strconv.AppendInt(e.retryAfter[:0], e.RetryAfter, 10))
 	}
-	waitIsTooLong := e.RetryAfter > longestRetry && e.api != nil && e.api.from.IsNative
+	waitIsTooLong := e.RetryAfter > longestRetry && e.api != nil && e.api.source.IsNative
 	if isPermanent || waitIsTooLong {
 		resp.Add(shouldRetry, no)
 	}
@@ -73,7 +73,7 @@ func (e *exchange) reject(rejection *apierror.Sealed) {
 // speaksLLM reports whether the API's errors have the shapes of LLM providers, which a body template or the TOAST
 // format overrides.
 func (a *liveAPI) speaksLLM() bool {
-	p := &a.from.Plugins
+	p := &a.source.Plugins
 	return p.LLM != nil && p.Errors != nil && p.Errors.Format == config.ErrorsProblem
 }
 
@@ -89,8 +89,8 @@ func (e *exchange) challenge(rejection *apierror.Sealed) {
 	}
 }
 
-// explained applies the API's status overrides to an explanation.
-func (e *exchange) explained(result Explanation) Explanation {
+// withStatusOverrides applies the API's status overrides to an explanation.
+func (e *exchange) withStatusOverrides(result Explanation) Explanation {
 	if resp := result.Response; e.api != nil && resp != nil && resp.ResultCode != 0 && resp.Status != http.StatusOK {
 		resp.Status = e.api.errors.Status(resp.ResultCode, resp.Status)
 	}
@@ -112,8 +112,8 @@ const longestRetry = 60
 // receives it.
 const statusLeft = 499
 
-// unlessLeft turns a client disconnect into statusLeft, so that it doesn't count as a rejection.
-func (e *exchange) unlessLeft(err error) error {
+// absorbDisconnect turns a client disconnect into statusLeft, so that it doesn't count as a rejection.
+func (e *exchange) absorbDisconnect(err error) error {
 	if err != upstream.ErrLeft {
 		return err
 	}

@@ -37,17 +37,17 @@ func (p *Proxy) largestHeld() int64 { return p.budget.Largest() - unacknowledged
 
 // unacknowledged returns how many bytes of a body may be charged twice, because HTTP/2 keeps charging for the bytes that
 // have been read until it has acknowledged them.
-func unacknowledged(size int64) int64 { return min(size, h2flow.MostWindow) }
+func unacknowledged(size int64) int64 { return min(size, h2flow.MaxWindow) }
 
 // readBody buffers the request body or starts streaming it.
 func (e *exchange) readBody() error {
-	if e.read {
+	if e.bodyStarted {
 		return nil
 	}
-	e.read = true
+	e.bodyStarted = true
 	if e.WholeBody {
 		e.bodyBuffer.Wait = true
-		e.bodyBuffer.Most = int(e.maxBody)
+		e.bodyBuffer.Limit = int(e.maxBody)
 	}
 
 	err := e.downstream.ReadBody(&e.Upstream, e.proxy.budget.Of(e.counted.Key()), &e.bodyBuffer)
@@ -62,7 +62,7 @@ func (e *exchange) readBody() error {
 // bodyRejection returns the error response for a body that could not be buffered. If memory is short, a native API also
 // tells the client when to retry, and whether its own requests are the cause.
 func (e *exchange) bodyRejection(err error) *apierror.Sealed {
-	if !errors.Is(err, body.ErrNoMemory) || !e.api.from.IsNative {
+	if !errors.Is(err, body.ErrNoMemory) || !e.api.source.IsNative {
 		return body.Rejection(err)
 	}
 	e.RetryAfter = 1
@@ -75,8 +75,8 @@ func (e *exchange) bodyRejection(err error) *apierror.Sealed {
 // HoldLargeBody implements plugin.Bodies.
 func (e *exchange) HoldLargeBody() (pieces [][]byte, whole bool, err error) {
 	limit := min(e.maxBody, e.proxy.largestHeld())
-	if !e.read && e.Request.Length <= limit && limit > int64(e.proxy.cfg.BodyBuffer) {
-		e.bodyBuffer.Most = int(limit)
+	if !e.bodyStarted && e.Request.Length <= limit && limit > int64(e.proxy.cfg.BodyBuffer) {
+		e.bodyBuffer.Limit = int(limit)
 	}
 	return e.HoldBody()
 }

@@ -28,7 +28,7 @@ import (
 func (p *Proxy) serve(downstream server.Downstream) {
 	e := p.begin(downstream)
 	defer p.release(e)
-	p.respond(e, p.guard(e, (*exchange).whole))
+	p.respond(e, p.guard(e, (*exchange).run))
 }
 
 // respond sends and records the response. If err is nil, the response has already been filled in.
@@ -39,19 +39,19 @@ func (p *Proxy) respond(e *exchange, err error) {
 	} else {
 		rejection, ok := err.(*apierror.Sealed)
 		if !ok {
-			p.log.Error("a request failed unexpectedly", keyError, err, keyDomain, e.key(), keyEndpoint, e.endpoint)
+			p.log.Error("a request failed unexpectedly", keyError, err, keyAPI, e.apiName(), keyEndpoint, e.endpoint)
 			rejection = apierror.Internal
 		}
 		e.conclude(rejection.Status) // an API may send its errors with another status, which must not make them cost anything
 		e.reject(rejection)
 		code = rejection.Code
 	}
-	if p.guard(e, (*exchange).leave) != nil {
+	if p.guard(e, (*exchange).runResponsePlugins) != nil {
 		e.reject(apierror.Internal)
 	}
 
 	e.sending.Leaving = p.isLeaving()
-	e.complete()
+	e.addCommonHeaders()
 	e.sending.Request = &e.counted
 	e.sending.Broken = e.Broken
 	if e.isGRPC() {
@@ -85,16 +85,16 @@ func (e *exchange) conclude(status int) {
 	}
 }
 
-// complete adds the headers that every response carries.
-func (e *exchange) complete() {
-	e.tellID()
+// addCommonHeaders adds the headers that every response carries.
+func (e *exchange) addCommonHeaders() {
+	e.addIDHeader()
 	if _, ok := e.Response.Fields.First(header.Date); !ok {
 		e.Response.Add(dateName, e.proxy.clock.date(time.Now()))
 	}
 }
 
 func (e *exchange) logTo(log *slog.Logger, status, code int) {
-	log.Debug("request", keyMethod, e.Request.Method, keyDomain, e.key(), keyEndpoint, e.endpoint,
+	log.Debug("request", keyMethod, e.Request.Method, keyAPI, e.apiName(), keyEndpoint, e.endpoint,
 		keyStatus, status, keyCode, code, keyTookSeconds, time.Since(e.downstream.Began()).Seconds(), keyCause, e.Cause)
 }
 
@@ -109,7 +109,7 @@ func (p *Proxy) panicked(v any, where ...any) {
 func (p *Proxy) guard(e *exchange, stage func(*exchange) error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
-			p.panicked(v, keyDomain, e.key(), keyEndpoint, e.endpoint)
+			p.panicked(v, keyAPI, e.apiName(), keyEndpoint, e.endpoint)
 			err = apierror.Internal
 		}
 	}()
@@ -134,8 +134,8 @@ func (c *clock) date(now time.Time) []byte {
 	return t.date
 }
 
-// levels holds the names of the quota scopes for logs and metrics.
-var levels = [...]string{
+// scopeNames holds the names of the quota scopes for logs and metrics.
+var scopeNames = [...]string{
 	quota.NoScope:       "",
 	quota.ScopeProduct:  "product",
 	quota.ScopeAPI:      "domain",
@@ -161,7 +161,7 @@ func (e *exchange) record(code int, length int64) {
 			ClientAddress: e.Upstream.Forwarded.Client,
 			Method:        e.Request.Method,
 			Path:          e.Request.Target,
-			API:           e.key(),
+			API:           e.apiName(),
 			Endpoint:      e.endpoint,
 			Tool:          e.tool(),
 			PublicURL:     e.publicURL,
@@ -170,7 +170,7 @@ func (e *exchange) record(code int, length int64) {
 			Plugin:        e.By,
 			QuotaUnits:    units,
 			QuotaReserved: reserved,
-			QuotaLevel:    levels[e.LimitScope],
+			QuotaLevel:    scopeNames[e.LimitScope],
 			Waited:        e.Waited,
 			Shadowed:      e.Shadowed,
 			ClientError:   e.ClientError,
@@ -186,7 +186,7 @@ func (e *exchange) record(code int, length int64) {
 		outcome.Product = product
 	}
 	if product != "" {
-		outcome.Sold = e.api.soldBy(product)
+		outcome.Sold = e.api.seriesForProduct(product)
 	}
 	if rejected := e.proxy.cfg.Rejected; rejected != nil && consumer != nil && code != 0 {
 		limit, _ := e.Exceeded()
@@ -241,7 +241,7 @@ func (p *Proxy) respondUnread(to io.Writer, address []byte, rejection *apierror.
 const (
 	keyCause       = "cause"
 	keyCode        = "code"
-	keyDomain      = "domain"
+	keyAPI         = "domain"
 	keyEndpoint    = "endpoint"
 	keyError       = "error"
 	keyMethod      = "method"
@@ -265,7 +265,7 @@ type failureLog struct {
 	log      *slog.Logger
 	msg, api string
 
-	by [upstream.Reasons]logThrottle
+	byReason [upstream.Reasons]logThrottle
 }
 
 // logThrottle allows one log line per failureLogInterval and counts the suppressed ones.
@@ -275,8 +275,8 @@ type logThrottle struct {
 	omitted int
 }
 
-// line reports whether a line may be logged now, and how many were suppressed since the last one.
-func (s *logThrottle) line(now time.Time) (omitted int, due bool) {
+// allow reports whether a line may be logged now, and how many were suppressed since the last one.
+func (s *logThrottle) allow(now time.Time) (omitted int, due bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.last.IsZero() && now.Sub(s.last) < failureLogInterval {
@@ -291,11 +291,11 @@ func (s *logThrottle) line(now time.Time) (omitted int, due bool) {
 
 // add logs a failure, subject to throttling.
 func (l *failureLog) add(server string, e *upstream.Error, now time.Time) {
-	omitted, due := l.by[e.Reason].line(now)
+	omitted, due := l.byReason[e.Reason].allow(now)
 	if !due {
 		return
 	}
-	l.log.Warn(l.msg, keyDomain, l.api, keyServer, server, keyReason, e.Reason.String(), keyError, e.Err, keyOmitted, omitted)
+	l.log.Warn(l.msg, keyAPI, l.api, keyServer, server, keyReason, e.Reason.String(), keyError, e.Err, keyOmitted, omitted)
 }
 
 // invalidRequests implements plugin.InvalidRequests for one API.
@@ -313,8 +313,8 @@ func (i *invalidRequests) Rejected() { i.total.Inc() }
 // every request, but the access log records them all.
 func (i *invalidRequests) Reported(endpoint, clientError string) {
 	i.total.Inc()
-	if omitted, due := i.lines.line(time.Now()); due {
+	if omitted, due := i.lines.allow(time.Now()); due {
 		i.log.Warn("admitted a request that failed validation",
-			keyDomain, i.api, keyEndpoint, endpoint, keyViolation, clientError, keyOmitted, omitted)
+			keyAPI, i.api, keyEndpoint, endpoint, keyViolation, clientError, keyOmitted, omitted)
 	}
 }

@@ -42,7 +42,7 @@ func sumByTarget(counters *prometheus.CounterVec) map[targetName]uint64 {
 		var name targetName
 		for _, l := range m.GetLabel() {
 			switch l.GetName() {
-			case labelDomain:
+			case labelAPI:
 				name.api = l.GetValue()
 			case labelTarget:
 				name.target = l.GetValue()

@@ -124,7 +124,7 @@ const hidingBody = 32 << 10
 // ReadAhead implements plugin.Bodies.
 func (e *exchange) ReadAhead() error {
 	length := e.Request.Length
-	if e.read || e.TooLarge || length < hidingBody || e.downstream.Peer().HTTP2 {
+	if e.bodyStarted || e.TooLarge || length < hidingBody || e.downstream.Peer().HTTP2 {
 		return nil
 	}
 	if !e.proxy.waitingBodies.add(e.waiting.customer, length) {
@@ -134,7 +134,7 @@ func (e *exchange) ReadAhead() error {
 	e.waiting.size = length
 	e.waiting.readAhead = true
 	e.bodyBuffer.Wait = true
-	e.bodyBuffer.Most = int(length)
+	e.bodyBuffer.Limit = int(length)
 	return e.readBody()
 }
 

@@ -73,7 +73,7 @@ func (s *Sealed) Error() string { return s.text }
 
 // Seal encodes e.
 func (e *Error) Seal() *Sealed {
-	return &Sealed{Status: e.Status, Code: e.Code, Body: e.JSON(), message: inText(e.Message), text: e.Error()}
+	return &Sealed{Status: e.Status, Code: e.Code, Body: e.JSON(), message: escapeJSON(e.Message), text: e.Error()}
 }
 
 // Reason returns the message without the code.
@@ -107,7 +107,7 @@ func (s *Sealed) WithDetail(detail string) *Sealed {
 // withDetailInBody is like WithDetail, for an error that belongs to no API and so has no other format.
 func (s *Sealed) withDetailInBody(detail string) *Sealed {
 	detailed := s.WithDetail(detail)
-	detailed.Body = fmt.Appendf(nil, `%s,"detail":"%s"}`, s.Body[:len(s.Body)-len("}")], inText(detail))
+	detailed.Body = fmt.Appendf(nil, `%s,"detail":"%s"}`, s.Body[:len(s.Body)-len("}")], escapeJSON(detail))
 	return detailed
 }
 

@@ -37,7 +37,7 @@ type Occasion struct {
 var (
 	toastType   = []byte(ContentType)
 	problemType = []byte("application/problem+json")
-	ownType     = []byte("application/json")
+	jsonType    = []byte("application/json")
 )
 
 // problem is the template for ErrorsProblem. With type about:blank, the title is the standard status phrase
@@ -53,12 +53,12 @@ func NewForm(from *config.Errors) (f *Form, err error) {
 	f = &Form{statuses: from.Statuses, contentType: toastType}
 	switch {
 	case from.Body != nil:
-		f.contentType = ownType
-		f.pieces, err = cut(from.Body, config.ErrorValues)
+		f.contentType = jsonType
+		f.pieces, err = parseTemplate(from.Body, config.ErrorValues)
 	case from.Format == config.ErrorsProblem:
 		f.contentType = problemType
 		f.isProblem = true
-		f.pieces, err = cut([]byte(problem), append([]string{title}, config.ErrorValues...))
+		f.pieces, err = parseTemplate([]byte(problem), append([]string{title}, config.ErrorValues...))
 	}
 	return f, err
 }
@@ -104,7 +104,7 @@ func (f *Form) Body(buf []byte, e *Sealed, occasion Occasion) (body []byte, isSt
 		case "retryAfter":
 			if occasion.RetryAfter > 0 {
 				buf = strconv.AppendInt(buf, occasion.RetryAfter, 10)
-			} else if p.alone {
+			} else if p.isNumber {
 				buf = append(buf, "null"...)
 			}
 		case title:
@@ -127,7 +127,7 @@ func (f *Form) Body(buf []byte, e *Sealed, occasion Occasion) (body []byte, isSt
 func appendExtensions(dst []byte, e *Sealed, occasion Occasion) []byte {
 	if e.Detail != "" {
 		dst = append(dst, `,"reason":"`...)
-		dst = append(dst, inText(e.Detail)...)
+		dst = append(dst, escapeJSON(e.Detail)...)
 		dst = append(dst, '"')
 	}
 	if !occasion.IsNative {
@@ -157,8 +157,8 @@ func appendVisible(dst, text []byte) []byte {
 	return dst
 }
 
-// inText escapes s for a JSON string.
-func inText(s string) []byte {
+// escapeJSON escapes s for a JSON string.
+func escapeJSON(s string) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
@@ -175,24 +175,24 @@ const title = "title"
 type piece struct {
 	before []byte
 	name   string
-	// alone is true if the placeholder is a JSON number rather than part of a string.
-	alone bool
+	// isNumber is true if the placeholder is a JSON number rather than part of a string.
+	isNumber bool
 }
 
-// cut splits a JSON template at the {name} placeholders in its string values. Object keys are left alone.
-func cut(value []byte, names []string) (pieces []piece, err error) {
+// parseTemplate splits a JSON template at the {name} placeholders in its string values. Object keys are left alone.
+func parseTemplate(value []byte, names []string) (pieces []piece, err error) {
 	var compact bytes.Buffer
 	if err := json.Compact(&compact, value); err != nil {
 		return nil, errors.New("the body is not valid JSON")
 	}
 
-	c := cutter{names: names}
+	c := templateParser{names: names}
 	for rest := compact.Bytes(); len(rest) > 0; {
 		end := 1
 		if rest[0] == '"' {
-			end = textEnd(rest)
+			end = stringEnd(rest)
 			if end == len(rest) || rest[end] != ':' {
-				c.text(rest[:end])
+				c.addString(rest[:end])
 				rest = rest[end:]
 				continue
 			}
@@ -203,8 +203,8 @@ func cut(value []byte, names []string) (pieces []piece, err error) {
 	return append(c.pieces, piece{before: c.before}), nil
 }
 
-// textEnd returns the length of the JSON string at the start of b.
-func textEnd(b []byte) int {
+// stringEnd returns the length of the JSON string at the start of b.
+func stringEnd(b []byte) int {
 	for i := 1; ; i++ {
 		switch b[i] {
 		case '\\':
@@ -215,44 +215,44 @@ func textEnd(b []byte) int {
 	}
 }
 
-// cutter collects pieces. before is the literal JSON since the last placeholder.
-type cutter struct {
+// templateParser collects pieces. before is the literal JSON since the last placeholder.
+type templateParser struct {
 	names  []string
 	pieces []piece
 	before []byte
 }
 
-func (c *cutter) end(name string, isNumber bool) {
+func (c *templateParser) endPiece(name string, isNumber bool) {
 	c.pieces = append(c.pieces, piece{c.before, name, isNumber})
 	c.before = nil
 }
 
-// text processes one quoted string.
-func (c *cutter) text(quoted []byte) {
+// addString processes one quoted string.
+func (c *templateParser) addString(quoted []byte) {
 	var s string
 	if err := json.Unmarshal(quoted, &s); err != nil {
 		panic(err) // json.Compact has validated it
 	}
-	if name, ok := c.alone(s); ok {
-		c.end(name, true)
+	if name, ok := c.numericPlaceholder(s); ok {
+		c.endPiece(name, true)
 		return
 	}
 
 	c.before = append(c.before, '"')
 	for s != "" {
 		at, name := c.next(s)
-		c.before = append(c.before, inText(s[:at])...)
+		c.before = append(c.before, escapeJSON(s[:at])...)
 		if name == "" {
 			break
 		}
-		c.end(name, false)
+		c.endPiece(name, false)
 		s = s[at+len(name)+len("{}"):]
 	}
 	c.before = append(c.before, '"')
 }
 
-// alone reports whether s consists of a single numeric placeholder.
-func (c *cutter) alone(s string) (name string, ok bool) {
+// numericPlaceholder reports whether s consists of a single numeric placeholder.
+func (c *templateParser) numericPlaceholder(s string) (name string, ok bool) {
 	at, name := c.next(s)
 	switch name {
 	case "code", "status", "retryAfter":
@@ -262,7 +262,7 @@ func (c *cutter) alone(s string) (name string, ok bool) {
 }
 
 // next finds the first placeholder in s. If there is none, at is len(s).
-func (c *cutter) next(s string) (at int, name string) {
+func (c *templateParser) next(s string) (at int, name string) {
 	at = len(s)
 	for _, n := range c.names {
 		if i := strings.Index(s, "{"+n+"}"); i >= 0 && i < at {

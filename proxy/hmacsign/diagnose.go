@@ -23,16 +23,16 @@ func (v *Verifier) Mistake(method, target, key, host, timestamp, authorization s
 	}
 
 	for i, sent := range signatures {
-		for _, r := range readings(target, key, host) {
+		for _, r := range targetVariants(target, key, host) {
 			if v.signed(method, []byte(r.text), []byte(timestamp), []byte(sent)) {
-				return listed(r.what, mistakes[i])
+				return joinMistakes(r.mistake, mistakes[i])
 			}
 		}
 		// Don't combine target errors with timestamp or method errors.
-		for _, stamp := range timestamps(timestamp) {
-			for _, m := range methods(method) {
+		for _, stamp := range timestampVariants(timestamp) {
+			for _, m := range methodVariants(method) {
 				if v.signed(m.text, []byte(target), []byte(stamp.text), []byte(sent)) {
-					return listed(m.what, stamp.what, mistakes[i])
+					return joinMistakes(m.mistake, stamp.mistake, mistakes[i])
 				}
 			}
 		}
@@ -43,26 +43,26 @@ func (v *Verifier) Mistake(method, target, key, host, timestamp, authorization s
 // maxGuessed is the length of the longest target to diagnose, in bytes.
 const maxGuessed = 8 << 10
 
-// reading is a string that the client might have signed, with a description of the error.
-type reading struct{ text, what string }
+// variant is a string that the client might have signed, with a description of the error.
+type variant struct{ text, mistake string }
 
-// listed joins the non-empty descriptions.
-func listed(mistakes ...string) string {
+// joinMistakes joins the non-empty descriptions.
+func joinMistakes(mistakes ...string) string {
 	return strings.Join(slices.DeleteFunc(mistakes, func(w string) bool { return w == "" }), ", ")
 }
 
-func methods(method string) []reading {
-	return []reading{{method, ""}, {strings.ToLower(method), "the method in lower case"}}
+func methodVariants(method string) []variant {
+	return []variant{{method, ""}, {strings.ToLower(method), "the method in lower case"}}
 }
 
 // zeroSeconds matches the seconds that Java's OffsetDateTime.toString omits.
 var zeroSeconds = regexp.MustCompile(`(T\d\d:\d\d):00(\.0+)?([+\-Z])`)
 
-func timestamps(stamp string) []reading {
-	list := []reading{{stamp, ""}}
+func timestampVariants(stamp string) []variant {
+	list := []variant{{stamp, ""}}
 	add := func(text, mistake string) {
 		if text != stamp {
-			list = append(list, reading{text, mistake})
+			list = append(list, variant{text, mistake})
 		}
 	}
 
@@ -77,15 +77,15 @@ func timestamps(stamp string) []reading {
 	return list
 }
 
-// readings returns variants of the target, most likely first.
-func readings(target, key, host string) []reading {
-	list := []reading{{target, ""}}
+// targetVariants returns variants of the target, most likely first.
+func targetVariants(target, key, host string) []variant {
+	list := []variant{{target, ""}}
 	// Each step adds a changed copy of every variant so far.
 	step := func(mistake string, change func(string) string) {
 		for _, r := range slices.Clone(list) {
 			text := change(r.text)
-			if !slices.ContainsFunc(list, func(other reading) bool { return other.text == text }) {
-				list = append(list, reading{text, listed(r.what, mistake)})
+			if !slices.ContainsFunc(list, func(other variant) bool { return other.text == text }) {
+				list = append(list, variant{text, joinMistakes(r.mistake, mistake)})
 			}
 		}
 	}
@@ -101,8 +101,8 @@ func readings(target, key, host string) []reading {
 		return s
 	})
 	step("the target decoded", decode)
-	step("the target re-encoded", encodeAnew)
-	step("the query re-encoded", encodeQueryAnew)
+	step("the target re-encoded", reencode)
+	step("the query re-encoded", reencodeQuery)
 	step("the target with %2F instead of %2f", func(s string) string { return hexCase(s, strings.ToUpper) })
 	step("the target with %2f instead of %2F", func(s string) string { return hexCase(s, strings.ToLower) })
 	step("the target without its query", func(s string) string {
@@ -124,7 +124,7 @@ func readings(target, key, host string) []reading {
 		for _, prefix := range []string{"https://" + host, "http://" + host, host} {
 			for _, r := range slices.Clone(list) {
 				if strings.HasPrefix(r.text, "/") {
-					list = append(list, reading{prefix + r.text, listed("the host before the target", r.what)})
+					list = append(list, variant{prefix + r.text, joinMistakes("the host before the target", r.mistake)})
 				}
 			}
 		}
@@ -146,20 +146,20 @@ func decode(s string) string {
 	return path + "?" + query
 }
 
-// encodeAnew mimics a library that parses and re-encodes a URL.
-func encodeAnew(s string) string {
+// reencode mimics a library that parses and re-encodes a URL.
+func reencode(s string) string {
 	path, query, isQuery := strings.Cut(s, "?")
 	if p, err := url.PathUnescape(path); err == nil {
 		path = (&url.URL{Path: p}).EscapedPath()
 	}
 	if isQuery {
-		return encodeQueryAnew(path + "?" + query)
+		return reencodeQuery(path + "?" + query)
 	}
 	return path
 }
 
-// encodeQueryAnew re-encodes the query and sorts it by name, as most libraries do.
-func encodeQueryAnew(s string) string {
+// reencodeQuery re-encodes the query and sorts it by name, as most libraries do.
+func reencodeQuery(s string) string {
 	path, query, isQuery := strings.Cut(s, "?")
 	if !isQuery {
 		return s

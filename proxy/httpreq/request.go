@@ -265,7 +265,7 @@ func (r *Request) readFields(h *Head) (seen header.Traits, err error) {
 			return 0, duplicate
 		}
 		seen |= f.Traits
-		if err := r.note(f); err != nil {
+		if err := r.interpretField(f); err != nil {
 			return 0, err
 		}
 	}
@@ -307,8 +307,8 @@ var nameChars = func() (t [256]bool) {
 	return t
 }()
 
-// note checks the values of the fields that the gateway itself acts on.
-func (r *Request) note(f *header.Field) error {
+// interpretField checks the values of the fields that the gateway itself acts on.
+func (r *Request) interpretField(f *header.Field) error {
 	switch {
 	case f.Traits&header.Host != 0:
 		if !IsHost(f.Value) {
@@ -324,14 +324,14 @@ func (r *Request) note(f *header.Field) error {
 			return badFraming
 		}
 	case f.Traits&header.Expect != 0:
-		if !is(f.Value, "100-continue") {
+		if !equalFold(f.Value, "100-continue") {
 			return apierror.UnknownExpectation
 		}
 	}
 	return nil
 }
 
-func is(value []byte, want string) bool {
+func equalFold(value []byte, want string) bool {
 	return len(value) == len(want) && bytes.EqualFold(value, []byte(want))
 }
 
@@ -340,13 +340,13 @@ func is(value []byte, want string) bool {
 func IsHost(b []byte) bool {
 	if len(b) > 0 && b[0] == '[' {
 		address, rest, ok := bytes.Cut(b[1:], []byte{']'})
-		return ok && all(address, "0123456789abcdefABCDEF:.") && isPort(rest)
+		return ok && consistsOf(address, "0123456789abcdefABCDEF:.") && isPort(rest)
 	}
 	end := bytes.IndexByte(b, ':')
 	if end < 0 {
 		end = len(b)
 	}
-	return all(b[:end], hostChars) && isPort(b[end:])
+	return consistsOf(b[:end], hostChars) && isPort(b[end:])
 }
 
 const hostChars = "abcdefghijklmnopqrstuvwxyz0123456789.-ABCDEFGHIJKLMNOPQRSTUVWXYZ_~"
@@ -369,7 +369,7 @@ func isPort(b []byte) bool {
 	return b[0] == ':'
 }
 
-func all(b []byte, chars string) bool {
+func consistsOf(b []byte, chars string) bool {
 	for _, c := range b {
 		if strings.IndexByte(chars, c) < 0 {
 			return false

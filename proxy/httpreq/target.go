@@ -115,9 +115,9 @@ func (r *Request) cutAuthority(target []byte) []byte {
 		return nil
 	}
 	switch {
-	case is(scheme, "http"):
+	case equalFold(scheme, "http"):
 		r.port = "80"
-	case is(scheme, "https"):
+	case equalFold(scheme, "https"):
 		r.port = "443"
 	default:
 		return nil

@@ -73,8 +73,8 @@ type BodyBuffer struct {
 	// buffered part, which stays valid until it has been sent.
 	Wait  bool
 	Begun [][]byte
-	// Most, if positive, replaces the server's buffer size.
-	Most int
+	// Limit, if positive, replaces the server's buffer size.
+	Limit int
 }
 
 // Sending holds the options for sending a response.

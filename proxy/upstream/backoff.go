@@ -19,14 +19,14 @@ const (
 type backoffs struct {
 	// latest is the monoTime at which the last backoff ends, so that most requests need no lock.
 	latest atomic.Int64
-	// failures counts the consecutive requests that Record judged as failed. Once there are rowOfFailures, probeAt is the
+	// failures counts the consecutive requests that Record judged as failed. Once there are failureThreshold, probeAt is the
 	// monoTime at which the next request may test the target.
 	failures atomic.Int32
 	probeAt  atomic.Int64
 
 	mu     sync.Mutex
 	scopes map[string][]backoff
-	// failed lists up to rowOfFailures of the callers whose requests are among the failures.
+	// failed lists up to failureThreshold of the callers whose requests are among the failures.
 	failed []string
 }
 
@@ -54,7 +54,7 @@ func (s Size) clearlySmaller(other Size) bool {
 // are too many backoffs, the one that ends first is forgotten.
 func (g *Group) BackOff(scope string, size Size, length time.Duration) {
 	b := &g.targets[0].backoffs
-	now := g.moment()
+	now := g.monoNow()
 	until := now + monoTime(length)
 
 	b.mu.Lock()
@@ -82,7 +82,7 @@ func (g *Group) BackOff(scope string, size Size, length time.Duration) {
 // Backoff returns how much longer a request of that size must stay away from a scope, or 0 if it may be sent.
 func (g *Group) Backoff(scope string, size Size) time.Duration {
 	b := &g.targets[0].backoffs
-	now := g.moment()
+	now := g.monoNow()
 	if int64(now) >= b.latest.Load() {
 		return 0
 	}
@@ -106,7 +106,7 @@ func (g *Group) Record(status int, err error, caller func() string) {
 	// This error says nothing about the target.
 	case err != nil,
 		status == http.StatusInternalServerError, status == http.StatusBadGateway, status == http.StatusGatewayTimeout:
-		b.fail(caller(), g.moment())
+		b.fail(caller(), g.monoNow())
 	case b.failures.Load() != 0:
 		b.failures.Store(0)
 	}
@@ -119,10 +119,10 @@ func (b *backoffs) fail(caller string, now monoTime) {
 	switch b.failures.Add(1) {
 	case 1:
 		b.failed = b.failed[:0]
-	case rowOfFailures:
+	case failureThreshold:
 		b.probeAt.Store(int64(now) + int64(firstEjection))
 	}
-	if len(b.failed) < rowOfFailures && !slices.Contains(b.failed, caller) {
+	if len(b.failed) < failureThreshold && !slices.Contains(b.failed, caller) {
 		b.failed = append(b.failed, caller)
 	}
 }
@@ -132,18 +132,18 @@ func (b *backoffs) fail(caller string, now monoTime) {
 func (b *backoffs) suspends(caller string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return len(b.failed) == rowOfFailures || slices.Contains(b.failed, caller)
+	return len(b.failed) == failureThreshold || slices.Contains(b.failed, caller)
 }
 
 // Suspension returns how long a caller should pass over a target that accepts requests but keeps failing them, or 0 if it
 // may send one. One request per interval tests such a target, and any success ends the suspension.
 func (g *Group) Suspension(caller func() string) time.Duration {
 	b := &g.targets[0].backoffs
-	if b.failures.Load() < rowOfFailures || !b.suspends(caller()) {
+	if b.failures.Load() < failureThreshold || !b.suspends(caller()) {
 		return 0
 	}
 
-	now := int64(g.moment())
+	now := int64(g.monoNow())
 	at := b.probeAt.Load()
 	switch {
 	case now < at:

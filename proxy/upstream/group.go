@@ -194,7 +194,7 @@ func (g *Group) Do(req *Request, resp *Response, key uint64) (retried bool, err 
 		retried, err = t.server.Do(req, resp)
 		resp.Target = t.label
 		resp.from = t.server
-		g.note(t, resp.Status, err)
+		g.recordSingleResult(t, resp.Status, err)
 		t.observer.Called(err, false)
 		return retried, err
 	}
@@ -203,7 +203,7 @@ func (g *Group) Do(req *Request, resp *Response, key uint64) (retried bool, err 
 	deadline := req.deadline(&g.server)
 	streams := req.Coming != nil
 	for tried := uint64(0); ; {
-		t := g.choose(key, tried, req.Avoid, g.moment())
+		t := g.choose(key, tried, req.Avoid, g.monoNow())
 		if t == nil {
 			if tried == 0 {
 				resp.Make(0, nil)
@@ -218,7 +218,7 @@ func (g *Group) Do(req *Request, resp *Response, key uint64) (retried bool, err 
 		retried = retried || retriedHere
 		resp.Target = t.label
 		resp.from = t.server
-		g.judge(t, resp.Status, err, hasTime)
+		g.recordResult(t, resp.Status, err, hasTime)
 
 		tried |= 1 << t.index
 		req.Avoid |= 1 << t.index
@@ -306,8 +306,8 @@ const (
 	HashBy
 )
 
-// whole is the full share of a target with weight 1. After an ejection, the share ramps up over slowReturn.
-const whole = 100
+// fullShare is the full share of a target with weight 1. After an ejection, the share ramps up over slowStart.
+const fullShare = 100
 
 // shares holds each target's effective weight for one request. A target whose share is 0 is skipped.
 type shares [MaxTargets]int64
@@ -316,12 +316,12 @@ type shares [MaxTargets]int64
 type tier uint8
 
 const (
-	// settled allows only healthy targets.
-	settled tier = iota
-	// ejected also allows ejected targets.
-	ejected
-	// refusing also allows targets that recently refused a connection.
-	refusing
+	// tierHealthy allows only healthy targets.
+	tierHealthy tier = iota
+	// tierEjected also allows ejected targets.
+	tierEjected
+	// tierRefusing also allows targets that recently refused a connection.
+	tierRefusing
 )
 
 // choose returns the target for a request, or nil if none is eligible. The tried bitmask marks the targets that
@@ -329,26 +329,26 @@ const (
 func (g *Group) choose(key, tried, avoid uint64, now monoTime) *target {
 	avoid &^= tried
 	if avoid != 0 {
-		if t := g.oneOf(key, tried|avoid, tried != 0, now); t != nil {
+		if t := g.chooseAmong(key, tried|avoid, tried != 0, now); t != nil {
 			return t
 		}
 	}
-	return g.oneOf(key, tried, tried != 0, now)
+	return g.chooseAmong(key, tried, tried != 0, now)
 }
 
-// oneOf chooses among the targets that are not in the skip mask. wasRefused is true if this request has
+// chooseAmong chooses among the targets that are not in the skip mask. wasRefused is true if this request has
 // already had a connection refused. In that case, targets that recently refused other requests are eligible
 // too.
-func (g *Group) oneOf(key, skip uint64, wasRefused bool, now monoTime) *target {
-	lastTier := ejected
+func (g *Group) chooseAmong(key, skip uint64, wasRefused bool, now monoTime) *target {
+	lastTier := tierEjected
 	if wasRefused {
-		lastTier = refusing
+		lastTier = tierRefusing
 	}
 
 	for round := 0; round <= len(g.targets); round++ {
 		var weights shares
 		total := int64(0)
-		for tier := settled; total == 0; tier++ {
+		for tier := tierHealthy; total == 0; tier++ {
 			if tier > lastTier {
 				return nil
 			}
@@ -360,8 +360,8 @@ func (g *Group) oneOf(key, skip uint64, wasRefused bool, now monoTime) *target {
 			}
 		}
 
-		t := g.one(&weights, total, key)
-		if wasRefused || len(g.targets) == 1 || t.claim(now) {
+		t := g.balanceAmong(&weights, total, key)
+		if wasRefused || len(g.targets) == 1 || t.claimProbe(now) {
 			return t
 		}
 		skip |= 1 << t.index // another request is probing this target
@@ -371,31 +371,31 @@ func (g *Group) oneOf(key, skip uint64, wasRefused bool, now monoTime) *target {
 
 // share returns a target's effective weight.
 func (g *Group) share(t *target, tier tier, now monoTime) int64 {
-	if g.fails(t) {
+	if g.failsCheck(t) {
 		return 0
 	}
-	if tier < refusing && t.refuses(now) && len(g.targets) > 1 {
+	if tier < tierRefusing && t.refuses(now) && len(g.targets) > 1 {
 		return 0
 	}
-	if tier > settled {
-		return t.weight * whole
+	if tier > tierHealthy {
+		return t.weight * fullShare
 	}
-	return t.weight * g.returning(t, now)
+	return t.weight * g.sharePercent(t, now)
 }
 
-func (g *Group) one(weights *shares, total int64, key uint64) *target {
+func (g *Group) balanceAmong(weights *shares, total int64, key uint64) *target {
 	switch g.balance {
 	case RoundRobin:
-		return g.next(weights, total)
+		return g.pickRoundRobin(weights, total)
 	case HashBy:
-		return g.hashed(weights, key)
+		return g.pickByHash(weights, key)
 	}
 
-	first := g.drawn(weights, total, -1)
+	first := g.pickRandom(weights, total, -1)
 	if total == weights[first.index] {
 		return first
 	}
-	second := g.drawn(weights, total-weights[first.index], first.index)
+	second := g.pickRandom(weights, total-weights[first.index], first.index)
 	// Add half a request to the second target's load. Ties then go to the first, so that the weights alone
 	// decide.
 	firstLoad, secondLoad := first.inFlight.Load(), second.inFlight.Load()
@@ -405,9 +405,9 @@ func (g *Group) one(weights *shares, total int64, key uint64) *target {
 	return first
 }
 
-// drawn picks a random target in proportion to the shares. The without argument is the index of a target to
+// pickRandom picks a random target in proportion to the shares. The without argument is the index of a target to
 // exclude, or -1 for none.
-func (g *Group) drawn(weights *shares, total int64, without int) (last *target) {
+func (g *Group) pickRandom(weights *shares, total int64, without int) (last *target) {
 	n := int64(g.random(uint64(total)))
 	for i, t := range g.targets {
 		if weights[i] == 0 || i == without {
@@ -422,8 +422,8 @@ func (g *Group) drawn(weights *shares, total int64, without int) (last *target) 
 	return last
 }
 
-// next chooses the target for RoundRobin.
-func (g *Group) next(weights *shares, total int64) (best *target) {
+// pickRoundRobin chooses the target for RoundRobin.
+func (g *Group) pickRoundRobin(weights *shares, total int64) (best *target) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for i, t := range g.targets {
@@ -439,9 +439,9 @@ func (g *Group) next(weights *shares, total int64) (best *target) {
 	return best
 }
 
-// hashed returns the target with the highest score. To compute a score, it hashes the key with the target, maps
+// pickByHash returns the target with the highest score. To compute a score, it hashes the key with the target, maps
 // the hash to an exponential distribution, and divides the target's share by the result.
-func (g *Group) hashed(weights *shares, key uint64) (best *target) {
+func (g *Group) pickByHash(weights *shares, key uint64) (best *target) {
 	highest := 0.0
 	for i, t := range g.targets {
 		if weights[i] == 0 {
@@ -488,11 +488,11 @@ type Plan struct {
 
 // Plan describes every target and whether a request could be sent to it, without changing any state.
 func (g *Group) Plan(path, query []byte, key uint64) []Plan {
-	now := g.moment()
+	now := g.monoNow()
 	list := make([]Plan, len(g.targets))
 	var weights shares
 	eligible := uint64(0)
-	for tier := settled; eligible == 0 && tier <= ejected; tier++ {
+	for tier := tierHealthy; eligible == 0 && tier <= tierEjected; tier++ {
 		for i, t := range g.targets {
 			weights[i] = g.share(t, tier, now)
 			if weights[i] > 0 {
@@ -506,10 +506,10 @@ func (g *Group) Plan(path, query []byte, key uint64) []Plan {
 		if g.single || eligible&(1<<i) != 0 {
 			continue
 		}
-		list[i].Out = g.out(t, now)
+		list[i].Out = g.skipReason(t, now)
 	}
 	if g.balance == HashBy && bits.OnesCount64(eligible) > 0 {
-		list[g.hashed(&weights, key).index].Due = true
+		list[g.pickByHash(&weights, key).index].Due = true
 	}
 	return list
 }

@@ -231,7 +231,7 @@ func TestHashMovesOnlyWhatMust(t *testing.T) {
 			t.Fatalf("key %d is at %s, with the targets in another order at %s", key, home[key], again)
 		}
 	}
-	w.targets[2].from.Store(math.MaxInt64) // ejected
+	w.targets[2].returnsAt.Store(math.MaxInt64) // ejected
 	moved := map[string]int{}
 	for key, target := range home {
 		now := w.call(key)
@@ -276,7 +276,7 @@ func TestRefusedConnection(t *testing.T) {
 	w.pass(holdOff)
 	trials := 0
 	for range 30 { // at the same time: the first call has not ended
-		if w.choose(0, 0, 0, w.moment()) == w.targets[1] {
+		if w.choose(0, 0, 0, w.monoNow()) == w.targets[1] {
 			trials++
 		}
 	}
@@ -368,11 +368,11 @@ func TestEjection(t *testing.T) {
 	if by["t1"] != 10 {
 		t.Errorf("at its return it gets %d of 110 requests, want a tenth of its share", by["t1"])
 	}
-	w.pass(slowReturn / 2)
+	w.pass(slowStart / 2)
 	if by := w.calls(150); by["t1"] != 50 {
 		t.Errorf("half way it gets %d of 150 requests, want half of its share", by["t1"])
 	}
-	w.pass(slowReturn / 2)
+	w.pass(slowStart / 2)
 	if by := w.calls(100); by["t1"] != 50 {
 		t.Errorf("in the end it gets %d of 100 requests", by["t1"])
 	}
@@ -381,7 +381,7 @@ func TestEjection(t *testing.T) {
 	}
 	for _, again := range []time.Duration{20, 40, 80, 160, 300, 300} {
 		eject(again * time.Second)
-		w.pass(slowReturn)
+		w.pass(slowStart)
 		w.calls(10)
 		w.told()
 	}
@@ -416,7 +416,7 @@ func TestWhatEjects(t *testing.T) {
 				w.call(0)
 				w.pass(holdOff / 10)
 			}
-			if got := w.targets[1].from.Load() != 0; got != tc.ejects {
+			if got := w.targets[1].returnsAt.Load() != 0; got != tc.ejects {
 				t.Errorf("ejected: %v, want %v", got, tc.ejects)
 			}
 		})
@@ -475,15 +475,15 @@ func TestHalfStays(t *testing.T) {
 func TestChecked(t *testing.T) {
 	w := newWorld(t, RoundRobin, &Check{Path: "/", Interval: time.Hour, Timeout: time.Second}, 1, 1)
 	broken := errors.New("status 500")
-	failed := w.checked(w.targets[1], broken, 0)
+	failed := w.recordCheck(w.targets[1], broken, 0)
 	if by := w.calls(10); by["t1"] != 5 {
 		t.Errorf("after one failed check: %v", by)
 	}
-	w.checked(w.targets[1], broken, failed)
+	w.recordCheck(w.targets[1], broken, failed)
 	if by := w.calls(10); by["t1"] != 0 {
 		t.Errorf("after two failed checks: %v", by)
 	}
-	w.checked(w.targets[1], nil, failed)
+	w.recordCheck(w.targets[1], nil, failed)
 	if by := w.calls(110); by["t1"] != 10 {
 		t.Errorf("after one that passed: %v, want a slow return", by)
 	}
@@ -505,7 +505,7 @@ func TestChecked(t *testing.T) {
 		}
 		w.told()
 		w.set(1, always(said200))
-		w.checked(w.targets[1], nil, 0)
+		w.recordCheck(w.targets[1], nil, 0)
 		if by := w.calls(110); (by["t1"] == 10) != tc.back {
 			t.Errorf("back: %v, want %v", by, tc.back)
 		}
@@ -541,13 +541,13 @@ func TestConnectTimeLeft(t *testing.T) {
 	w := newWorld(t, RoundRobin, nil, 1, 1)
 	late := &Error{Reason: Timeout, Err: errTimeout, Unsent: true}
 	for range 10 {
-		w.judge(w.targets[1], 0, late, false)
+		w.recordResult(w.targets[1], 0, late, false)
 	}
-	if w.targets[1].row.Load() != 0 || w.targets[1].refused.Load() != 0 {
+	if w.targets[1].consecutiveFailures.Load() != 0 || w.targets[1].refusedUntil.Load() != 0 {
 		t.Error("a target was blamed")
 	}
-	w.judge(w.targets[1], 0, late, true)
-	if w.targets[1].row.Load() != 1 || w.targets[1].refused.Load() == 0 {
+	w.recordResult(w.targets[1], 0, late, true)
+	if w.targets[1].consecutiveFailures.Load() != 1 || w.targets[1].refusedUntil.Load() == 0 {
 		t.Error("a target that is silent was not blamed")
 	}
 }

@@ -21,10 +21,10 @@ import (
 
 // Passive health checking parameters.
 const (
-	// rowOfFailures is the number of consecutive failures that eject a target. A failure is a connection error,
+	// failureThreshold is the number of consecutive failures that eject a target. A failure is a connection error,
 	// a missing or invalid response, or status 502, 503 or 504. Status 500 doesn't count, because it usually
 	// reflects the request rather than the backend.
-	rowOfFailures = 5
+	failureThreshold = 5
 	// The ejection time starts at firstEjection and doubles up to longestEjection. It resets once the last
 	// ejection ended more than forgetAfter ago.
 	firstEjection   = 10 * time.Second
@@ -32,8 +32,8 @@ const (
 	forgetAfter     = 5 * time.Minute
 	// maxDoublings is how often firstEjection must double to exceed longestEjection.
 	maxDoublings = 5
-	// slowReturn is the slow start period, during which a returning target ramps up from a tenth of its share.
-	slowReturn = 10 * time.Second
+	// slowStart is the slow start period, during which a returning target ramps up from a tenth of its share.
+	slowStart = 10 * time.Second
 	// holdOff is how long a target is skipped after refusing a connection. One request then probes it.
 	holdOff = time.Second
 )
@@ -43,23 +43,23 @@ type monoTime int64
 
 var processStart = time.Now()
 
-func (g *Group) moment() monoTime { return monoTime(g.now().Sub(processStart)) }
+func (g *Group) monoNow() monoTime { return monoTime(g.now().Sub(processStart)) }
 
 // health is a target's health state, which a Group shares with its replacement.
 type health struct {
 	inFlight atomic.Int64
-	// row counts consecutive failed requests.
-	row atomic.Int32
-	// lost is the monoTime at which the current run of failed requests began. failsSince is the same for failed
+	// consecutiveFailures counts consecutive failed requests.
+	consecutiveFailures atomic.Int32
+	// firstFailureAt is the monoTime at which the current run of failed requests began. failsSince is the same for failed
 	// health checks.
-	lost, failsSince atomic.Int64
-	// refused is the monoTime until which the target is skipped after refusing a connection, or 0.
-	refused atomic.Int64
-	// from is the monoTime at which the target returned, or will return, to the rotation. It is 0 if the target
+	firstFailureAt, failsSince atomic.Int64
+	// refusedUntil is the monoTime until which the target is skipped after refusing a connection, or 0.
+	refusedUntil atomic.Int64
+	// returnsAt is the monoTime at which the target returned, or will return, to the rotation. It is 0 if the target
 	// never left.
-	from atomic.Int64
-	// away is true from an ejection until a request notices that the ejection has expired.
-	away atomic.Bool
+	returnsAt atomic.Int64
+	// isEjected is true from an ejection until a request notices that the ejection has expired.
+	isEjected atomic.Bool
 	// failing is true while the target is failing its health check.
 	failing  atomic.Bool
 	backoffs backoffs
@@ -100,18 +100,18 @@ type Change struct {
 	Cause error
 }
 
-// judge updates a target's health after a request. hasTime is false if the request had too little time left to
+// recordResult updates a target's health after a request. hasTime is false if the request had too little time left to
 // connect, in which case a timeout is not the target's fault.
-func (g *Group) judge(t *target, status int, err error, hasTime bool) {
+func (g *Group) recordResult(t *target, status int, err error, hasTime bool) {
 	failed, isUpstream := err.(*Error) // errors.As would allocate
 	switch {
 	case err == nil && isFailureStatus(status):
 		t.reached()
-		g.failed(t, fmt.Errorf("status %d", status), false)
+		g.countTowardsEjection(t, fmt.Errorf("status %d", status), false)
 	case err == nil:
 		t.reached()
-		if t.row.Load() != 0 {
-			t.row.Store(0)
+		if t.consecutiveFailures.Load() != 0 {
+			t.consecutiveFailures.Store(0)
 		}
 	case !isUpstream:
 		t.reached() // the request itself failed
@@ -120,13 +120,13 @@ func (g *Group) judge(t *target, status int, err error, hasTime bool) {
 		// Otherwise all connections were in use, or the time was too short.
 		couldNotConnect := failed.Reason == Connect || (failed.Reason == Timeout && hasTime)
 		if couldNotConnect {
-			t.refused.Store(int64(g.moment()) + int64(holdOff))
-			g.failed(t, err, true)
+			t.refusedUntil.Store(int64(g.monoNow()) + int64(holdOff))
+			g.countTowardsEjection(t, err, true)
 		}
 	default:
 		t.reached()
 		if failed.Reason == Broken || failed.Reason == Timeout {
-			g.failed(t, err, false)
+			g.countTowardsEjection(t, err, false)
 		}
 	}
 }
@@ -142,30 +142,30 @@ func isTargetFault(err error, reasons ...Reason) bool {
 	return ok && !failed.local && slices.Contains(reasons, failed.Reason)
 }
 
-// fails reports whether a target is failing its health check, if the Group has one.
-func (g *Group) fails(t *target) bool { return g.check != nil && t.failing.Load() }
+// failsCheck reports whether a target is failing its health check, if the Group has one.
+func (g *Group) failsCheck(t *target) bool { return g.check != nil && t.failing.Load() }
 
 // reached records a successful connection to the target.
 func (h *health) reached() {
-	if h.refused.Load() != 0 {
-		h.refused.Store(0)
+	if h.refusedUntil.Load() != 0 {
+		h.refusedUntil.Store(0)
 	}
 }
 
 func (h *health) refuses(now monoTime) bool {
-	until := h.refused.Load()
+	until := h.refusedUntil.Load()
 	return until != 0 && int64(now) < until
 }
 
-// claim reports whether this request may probe a target that refused a connection. It returns false if another
+// claimProbe reports whether this request may probe a target that refused a connection. It returns false if another
 // request is already doing so.
-func (h *health) claim(now monoTime) bool {
-	until := h.refused.Load()
-	return until == 0 || h.refused.CompareAndSwap(until, int64(now)+int64(holdOff))
+func (h *health) claimProbe(now monoTime) bool {
+	until := h.refusedUntil.Load()
+	return until == 0 || h.refusedUntil.CompareAndSwap(until, int64(now)+int64(holdOff))
 }
 
-func (g *Group) failed(t *target, cause error, refused bool) {
-	if g.recordFailure(t) < rowOfFailures {
+func (g *Group) countTowardsEjection(t *target, cause error, refused bool) {
+	if g.recordFailure(t) < failureThreshold {
 		return
 	}
 	if length := g.eject(t, refused); length > 0 {
@@ -180,10 +180,10 @@ func (g *Group) eject(t *target, refused bool) (length time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	now := g.moment()
+	now := g.monoNow()
 	out := 1
 	for _, other := range g.targets {
-		isOut := g.fails(other) || int64(now) < other.from.Load()
+		isOut := g.failsCheck(other) || int64(now) < other.returnsAt.Load()
 		if other == t && isOut {
 			return 0
 		}
@@ -197,7 +197,7 @@ func (g *Group) eject(t *target, refused bool) (length time.Duration) {
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if from := t.from.Load(); int64(now)-from > int64(forgetAfter) {
+	if from := t.returnsAt.Load(); int64(now)-from > int64(forgetAfter) {
 		t.ejections = 0
 	}
 	length = longestEjection
@@ -207,42 +207,42 @@ func (g *Group) eject(t *target, refused bool) (length time.Duration) {
 
 	t.ejections++
 	t.refusals = refused
-	t.from.Store(int64(now) + int64(length))
-	t.away.Store(true)
+	t.returnsAt.Store(int64(now) + int64(length))
+	t.isEjected.Store(true)
 	return length
 }
 
-// returning returns the percentage of its normal share that a target currently gets, from 0 to 100 (the
+// sharePercent returns the percentage of its normal share that a target currently gets, from 0 to 100 (the
 // constant fullShare).
-func (g *Group) returning(t *target, now monoTime) int64 {
-	from := t.from.Load()
+func (g *Group) sharePercent(t *target, now monoTime) int64 {
+	from := t.returnsAt.Load()
 	if from == 0 {
-		return whole
+		return fullShare
 	}
 	since := int64(now) - from
 	if since < 0 {
 		return 0
 	}
 
-	if t.away.Load() && t.away.CompareAndSwap(true, false) {
+	if t.isEjected.Load() && t.isEjected.CompareAndSwap(true, false) {
 		t.observer.Changed(Change{Event: Returned})
 	}
-	if since >= int64(slowReturn) {
-		return whole
+	if since >= int64(slowStart) {
+		return fullShare
 	}
-	return max(whole/10, whole*since/int64(slowReturn))
+	return max(fullShare/10, fullShare*since/int64(slowStart))
 }
 
-// checked updates a target's health after a check. It takes and returns the number of consecutive failed
+// recordCheck updates a target's health after a check. It takes and returns the number of consecutive failed
 // checks, and must not be called concurrently for the same target.
-func (g *Group) checked(t *target, err error, failed int) int {
+func (g *Group) recordCheck(t *target, err error, failed int) int {
 	if outOfResources(err) {
 		return failed
 	}
 
 	if err != nil {
 		if failed == 0 {
-			t.failsSince.Store(int64(g.moment()))
+			t.failsSince.Store(int64(g.monoNow()))
 		}
 		failed++
 		if failed >= checksToFail && !t.failing.Swap(true) {
@@ -252,81 +252,81 @@ func (g *Group) checked(t *target, err error, failed int) int {
 	}
 
 	t.reached()
-	if g.passes(t) {
+	if g.restore(t) {
 		t.observer.Changed(Change{Event: Passing})
 	}
 	return 0
 }
 
-// passes restores a target after a successful check, and reports whether it had been failing.
-func (g *Group) passes(t *target) (failed bool) {
+// restore restores a target after a successful check, and reports whether it had been failing.
+func (g *Group) restore(t *target) (failed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	now := int64(g.moment())
-	from := t.from.Load()
+	now := int64(g.monoNow())
+	from := t.returnsAt.Load()
 	if t.refusals && now < from { // the check has shown that connections work
 		from = now
-		t.from.Store(from)
-		t.row.Store(0)
+		t.returnsAt.Store(from)
+		t.consecutiveFailures.Store(0)
 	}
 
 	failed = t.failing.Load()
 	if failed {
-		t.from.Store(max(now, from))
+		t.returnsAt.Store(max(now, from))
 		t.failing.Store(false)
 	}
 	return failed
 }
 
-// out explains why a target is skipped, or returns "" if it is eligible.
-func (g *Group) out(t *target, now monoTime) string {
-	switch left := t.from.Load() - int64(now); {
+// skipReason explains why a target is skipped, or returns "" if it is eligible.
+func (g *Group) skipReason(t *target, now monoTime) string {
+	switch left := t.returnsAt.Load() - int64(now); {
 	case t.weight == 0:
 		return "has weight 0"
-	case g.fails(t):
+	case g.failsCheck(t):
 		return "is failing its health check"
 	case t.refuses(now):
 		return "has just refused a connection"
 	case left > 0:
 		return fmt.Sprintf("is ejected for another %v, after %d consecutive failures",
-			time.Duration(left).Round(time.Second), rowOfFailures)
+			time.Duration(left).Round(time.Second), failureThreshold)
 	}
 	return ""
 }
 
 // Healthy calls report with each target's label and whether that target is in the rotation.
 func (g *Group) Healthy(report func(label string, healthy bool)) {
-	now := int64(g.moment())
+	now := int64(g.monoNow())
 	for _, t := range g.targets {
-		report(t.label, !g.fails(t) && now >= t.from.Load())
+		report(t.label, !g.failsCheck(t) && now >= t.returnsAt.Load())
 	}
 }
 
 // recordFailure counts a failure and returns the number of consecutive failures.
 func (g *Group) recordFailure(t *target) int32 {
-	failures := t.row.Add(1)
+	failures := t.consecutiveFailures.Add(1)
 	if failures == 1 {
-		t.lost.Store(int64(g.moment()))
+		t.firstFailureAt.Store(int64(g.monoNow()))
 	}
 	return failures
 }
 
-// note records the result of a request to a Group's only target. Since there is no other target to fail over
+// recordSingleResult records the result of a request to a Group's only target. Since there is no other target to fail over
 // to, the result only affects what Down reports.
-func (g *Group) note(t *target, status int, err error) {
+func (g *Group) recordSingleResult(t *target, status int, err error) {
 	switch {
 	case err != nil && !isTargetFault(err, Connect, Broken, Timeout):
 	// This error says nothing about the target.
 	case err != nil, isFailureStatus(status):
 		g.recordFailure(t)
-	case t.row.Load() != 0:
-		t.row.Store(0)
+	case t.consecutiveFailures.Load() != 0:
+		t.consecutiveFailures.Store(0)
 	}
 }
 
 // Down calls report for each target that is down, passing the time it went down. A target is down if
-// it is failing its health check, or if at least rowOfFailures consecutive requests have failed. It stays down
+// it is failing its health check, or if at least failureThreshold consecutive requests have failed. It stays down
 // until a request or check shows otherwise. Targets with weight 0 are ignored.
 func (g *Group) Down(report func(label string, since time.Time)) {
 	now := g.now()
@@ -335,14 +335,14 @@ func (g *Group) Down(report func(label string, since time.Time)) {
 		switch {
 		case t.weight == 0:
 			continue
-		case g.fails(t):
+		case g.failsCheck(t):
 			since = monoTime(t.failsSince.Load())
-		case t.row.Load() >= rowOfFailures || int64(g.moment()) < t.from.Load():
-			since = monoTime(t.lost.Load())
+		case t.consecutiveFailures.Load() >= failureThreshold || int64(g.monoNow()) < t.returnsAt.Load():
+			since = monoTime(t.firstFailureAt.Load())
 		default:
 			continue
 		}
-		report(t.label, now.Add(-time.Duration(g.moment()-since)))
+		report(t.label, now.Add(-time.Duration(g.monoNow()-since)))
 	}
 }
 
@@ -415,7 +415,7 @@ func (g *Group) watch(ctx context.Context, t *target, slots chan struct{}) {
 			return
 		}
 
-		failed = g.checked(t, err, failed)
+		failed = g.recordCheck(t, err, failed)
 		interval := g.check.Interval
 		if failed > 0 && failed < checksToFail {
 			interval = min(interval, recheckAfter)
@@ -481,7 +481,7 @@ func (s *Server) checker() func(context.Context, *Check) error {
 
 func (c *Check) request(ctx context.Context, origin string) (*http.Request, error) {
 	if c.GRPC {
-		return askHealth(ctx, origin, c.Service)
+		return newHealthRequest(ctx, origin, c.Service)
 	}
 	return http.NewRequestWithContext(ctx, http.MethodGet, origin+c.Path, nil)
 }
@@ -492,8 +492,8 @@ const messageHead = 5
 // maxHealth limits the size of a gRPC health response, in bytes.
 const maxHealth = 1 << 10
 
-// askHealth builds a request for grpc.health.v1.Health/Check.
-func askHealth(ctx context.Context, origin, service string) (*http.Request, error) {
+// newHealthRequest builds a request for grpc.health.v1.Health/Check.
+func newHealthRequest(ctx context.Context, origin, service string) (*http.Request, error) {
 	message, err := proto.Marshal(&grpc_health_v1.HealthCheckRequest{Service: service})
 	if err != nil {
 		return nil, err

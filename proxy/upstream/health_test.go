@@ -19,7 +19,7 @@ import (
 func checkBlameless(t *testing.T, g *Group) {
 	t.Helper()
 	for _, target := range g.targets {
-		if row := target.row.Load(); row > 0 || target.refuses(g.moment()) || g.fails(target) {
+		if row := target.consecutiveFailures.Load(); row > 0 || target.refuses(g.monoNow()) || g.failsCheck(target) {
 			t.Errorf("%s is blamed for %d failures", target.label, row)
 		}
 	}
@@ -34,7 +34,7 @@ func TestLocalErrorsSpareTargets(t *testing.T) {
 			w := newWorld(t, RoundRobin, nil, weights...)
 			for _, target := range w.targets {
 				target.server.transport.(*http1Transport).pool.dial = func(time.Time) (*backendConn, error) { return nil, cause }
-				if failed := w.checked(target, noFiles, 0); failed != 0 {
+				if failed := w.recordCheck(target, noFiles, 0); failed != 0 {
 					t.Error("a health check without a socket counts as failed")
 				}
 			}
@@ -119,11 +119,11 @@ func TestDown(t *testing.T) {
 		if down() != "" {
 			t.Errorf("%v: before the first request: %s", targets, down())
 		}
-		for range 4 * rowOfFailures {
+		for range 4 * failureThreshold {
 			w.calls(1)
 			w.pass(2 * time.Second)
 		}
-		first := 8 * rowOfFailures
+		first := 8 * failureThreshold
 		if got := down(); got != fmt.Sprintf("t0:80 %ds;", first) {
 			t.Errorf("%v: down: %q, want since %d s", targets, got, first)
 		}

@@ -49,9 +49,9 @@ func (t *http1Transport) do(req *Request, resp *Response, deadline time.Time) (b
 			return nil, uncertain, t.server.unsent(err, Connect)
 		}
 
-		body, delivered, err := t.ask(c, req, resp, deadline)
+		body, delivered, err := t.roundTrip(c, req, resp, deadline)
 		switch {
-		case err == errSpoiled: // try another connection
+		case err == errStaleConn: // try another connection
 			continue
 		case delivered == idleClosed: // the other connections have been idle even longer
 			t.pool.closeIdle()
@@ -66,13 +66,13 @@ func (t *http1Transport) do(req *Request, resp *Response, deadline time.Time) (b
 // acquire returns a connection for a request.
 func (t *http1Transport) acquire(req *Request, deadline time.Time) (*backendConn, error) {
 	if len(req.Upgrade) > 0 {
-		return t.ownConn(deadline)
+		return t.dialDedicated(deadline)
 	}
 	return t.pool.acquire(deadline)
 }
 
-// ask sends a request on a connection and reads the response head.
-func (t *http1Transport) ask(
+// roundTrip sends a request on a connection and reads the response head.
+func (t *http1Transport) roundTrip(
 	c *backendConn, req *Request, resp *Response, deadline time.Time,
 ) (_ *http1Body, delivered delivery, err error) {
 	reused := c.used
@@ -92,7 +92,7 @@ func (t *http1Transport) ask(
 	}
 	body.session = req.BackendSession
 	body.hasBody = req.Coming != nil || len(req.Body) > 0
-	c.longestPause = t.server.cfg.longestPoll()
+	c.longestPoll = t.server.cfg.longestPoll()
 	if err := c.start(req.Client, deadline); err != nil {
 		if reused {
 			delivered = idleClosed
@@ -102,10 +102,10 @@ func (t *http1Transport) ask(
 
 	responded, err := t.exchange(body, req, resp, deadline)
 	switch {
-	case reused && errors.Is(err, errSpoiled):
-		return nil, uncertain, errSpoiled
+	case reused && errors.Is(err, errStaleConn):
+		return nil, uncertain, errStaleConn
 	case err != nil:
-		if uploadErr := body.upload.cut(); uploadErr != nil {
+		if uploadErr := body.upload.sourceError(); uploadErr != nil {
 			return nil, uncertain, uploadErr
 		}
 		err = t.server.broken(err)
@@ -133,22 +133,22 @@ func reasonOf(err error) Reason {
 func (t *http1Transport) exchange(body *http1Body, req *Request, resp *Response, deadline time.Time) (responded bool, err error) {
 	var sendErr error
 	switch whole := req.inOnePiece(); {
-	case whole != nil && body.conn.later(whole): // Peek sends the request
+	case whole != nil && body.conn.deferSend(whole): // Peek sends the request
 	case body.conn.used && !body.conn.silent():
-		return false, errSpoiled
+		return false, errStaleConn
 	case req.Coming != nil:
 		var end time.Time
 		if req.Timeout > 0 {
 			end = deadline
 		}
-		if err := body.conn.SetDeadline(body.conn.wake(time.Now(), end, minPollInterval)); err != nil {
+		if err := body.conn.SetDeadline(body.conn.wakeTime(time.Now(), end, minPollInterval)); err != nil {
 			return false, err
 		}
-		body.upload = t.server.begin(body.conn, req, deadline)
+		body.upload = t.server.startUpload(body.conn, req, deadline)
 		body.conn.upload = body.upload
 	default:
 		// The deadline that backendConn.start set only lasts until the first disconnect check.
-		if err := body.conn.SetWriteDeadline(body.conn.by); err != nil {
+		if err := body.conn.SetWriteDeadline(body.conn.deadline); err != nil {
 			return false, err
 		}
 		sendErr = req.writeTo(body.conn)
@@ -185,7 +185,7 @@ func (t *http1Transport) exchange(body *http1Body, req *Request, resp *Response,
 	if h.old {
 		version = Version10
 	}
-	resp.pass(req, version)
+	resp.adoptHead(req, version)
 
 	length := h.length
 	switch {
@@ -217,7 +217,7 @@ func receiveHead(r *bufio.Reader, req *Request, resp *Response) error {
 		if err != nil {
 			return err
 		}
-		if err := resp.take(text); err != nil {
+		if err := resp.parseHead(text); err != nil {
 			return err
 		}
 		_, _ = r.Discard(len(text)) // cannot fail: the bytes are in the buffer
@@ -237,21 +237,21 @@ func receiveHead(r *bufio.Reader, req *Request, resp *Response) error {
 // start sets the initial deadline on a connection that was just acquired.
 func (c *backendConn) start(client Client, deadline time.Time) error {
 	c.client = client
-	c.by = deadline
-	c.pause = minPollInterval
-	return c.SetDeadline(c.wake(c.lastUse, deadline, minPollInterval))
+	c.deadline = deadline
+	c.pollInterval = minPollInterval
+	return c.SetDeadline(c.wakeTime(c.lastUse, deadline, minPollInterval))
 }
 
 // await sets the deadline for the next reads.
 func (c *backendConn) await(now, deadline time.Time) error {
-	c.by = deadline
-	c.pause = minPollInterval
-	return c.SetReadDeadline(c.wake(now, deadline, minPollInterval))
+	c.deadline = deadline
+	c.pollInterval = minPollInterval
+	return c.SetReadDeadline(c.wakeTime(now, deadline, minPollInterval))
 }
 
-// wake returns the time at which a blocked Read should wake up. This is the deadline, unless a disconnect check
+// wakeTime returns the time at which a blocked Read should wake up. This is the deadline, unless a disconnect check
 // is due earlier.
-func (c *backendConn) wake(now, deadline time.Time, after time.Duration) time.Time {
+func (c *backendConn) wakeTime(now, deadline time.Time, after time.Duration) time.Time {
 	if c.client == nil {
 		return deadline
 	}
@@ -268,37 +268,37 @@ func (c *backendConn) Read(p []byte) (int, error) {
 		if err == nil || c.client == nil || !isTimeout(err) {
 			return n, err
 		}
-		if err = c.goOn(err); err != nil {
+		if err = c.handleTimeout(err); err != nil {
 			return n, err
 		}
 	}
 }
 
-// goOn handles a read timeout. If the real deadline has passed, it returns the timeout error that it was given.
+// handleTimeout handles a read timeout. If the real deadline has passed, it returns the timeout error that it was given.
 // Otherwise it checks whether the client has disconnected and extends the deadline.
-func (c *backendConn) goOn(timeoutErr error) error {
+func (c *backendConn) handleTimeout(timeoutErr error) error {
 	if c.upload != nil {
-		return c.upload.goOn(timeoutErr)
+		return c.upload.handleTimeout(timeoutErr)
 	}
-	if !c.by.IsZero() && !time.Now().Before(c.by) {
+	if !c.deadline.IsZero() && !time.Now().Before(c.deadline) {
 		return timeoutErr
 	}
-	again, err := c.look()
+	again, err := c.pollClient()
 	if err != nil {
 		return err
 	}
-	return c.SetReadDeadline(c.wake(time.Now(), c.by, again))
+	return c.SetReadDeadline(c.wakeTime(time.Now(), c.deadline, again))
 }
 
-// look checks for a client disconnect and returns the interval until the next check.
-func (c *backendConn) look() (again time.Duration, err error) {
+// pollClient checks for a client disconnect and returns the interval until the next check.
+func (c *backendConn) pollClient() (again time.Duration, err error) {
 	left, again := c.client.Look()
 	if left {
 		return 0, ErrLeft
 	}
 	if again == 0 {
-		c.pause = min(2*c.pause, c.longestPause)
-		again = c.pause
+		c.pollInterval = min(2*c.pollInterval, c.longestPoll)
+		again = c.pollInterval
 	}
 	return again, nil
 }
@@ -349,7 +349,7 @@ func (b *http1Body) read(p []byte, limits *readLimits) (n int, err error) {
 	}
 
 	if err != nil && err != io.EOF && !isTimeout(err) {
-		if uploadErr := b.upload.cut(); uploadErr != nil {
+		if uploadErr := b.upload.sourceError(); uploadErr != nil {
 			err = uploadErr
 		}
 		err = b.session.explain(err)
@@ -380,7 +380,7 @@ func (b *http1Body) step(p []byte, limits *readLimits) (n int, err error) {
 		}
 	}
 	if !b.framing.Data() {
-		return 0, b.between()
+		return 0, b.readFraming()
 	}
 
 	n, err = b.buf.Read(p[:min(int64(len(p)), b.framing.Left())])
@@ -391,8 +391,8 @@ func (b *http1Body) step(p []byte, limits *readLimits) (n int, err error) {
 	return n, err
 }
 
-// between reads the framing between chunks or after the last one.
-func (b *http1Body) between() error {
+// readFraming reads the framing between chunks or after the last one.
+func (b *http1Body) readFraming() error {
 	if _, err := b.buf.Peek(1); err == io.EOF {
 		return io.ErrUnexpectedEOF
 	} else if err != nil {
@@ -460,8 +460,8 @@ func (b *http1Body) close() {
 	}
 	defer session.leave()
 	switch {
-	case c.own:
-		transport.closeOwn(c)
+	case c.dedicated:
+		transport.closeDedicated(c)
 	case keep:
 		transport.pool.release(c)
 	default:

@@ -78,13 +78,13 @@ func headError(r *bufio.Reader, err error) error {
 // read parses a head from readHead, reusing the array of h.fields. The results point into text.
 func (h *head) read(text []byte) error {
 	*h = head{fields: h.fields[:0], length: -1}
-	line, rest := cut(text)
+	line, rest := cutLine(text)
 	if err := h.readStatus(line); err != nil {
 		return err
 	}
 
 	for {
-		line, rest = cut(rest)
+		line, rest = cutLine(rest)
 		if len(line) == 0 {
 			break
 		}
@@ -92,7 +92,7 @@ func (h *head) read(text []byte) error {
 		if err != nil {
 			return malformed(err)
 		}
-		if err := h.note(f); err != nil {
+		if err := h.interpretField(f); err != nil {
 			return err
 		}
 		h.fields = append(h.fields, f)
@@ -107,8 +107,8 @@ func (h *head) read(text []byte) error {
 	return nil
 }
 
-// cut splits off the first line, whose CRLF readHead has already verified.
-func cut(b []byte) (line, rest []byte) {
+// cutLine splits off the first line, whose CRLF readHead has already verified.
+func cutLine(b []byte) (line, rest []byte) {
 	i := bytes.IndexByte(b, '\n')
 	return b[:i-1], b[i+1:]
 }
@@ -145,8 +145,8 @@ func (h *head) readStatus(line []byte) error {
 	return nil
 }
 
-// note interprets the framing and connection headers.
-func (h *head) note(f header.Field) error {
+// interpretField interprets the framing and connection headers.
+func (h *head) interpretField(f header.Field) error {
 	switch {
 	case f.Traits&header.ContentLength != 0:
 		n := httpsyntax.Length(f.Value)

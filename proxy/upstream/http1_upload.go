@@ -40,9 +40,9 @@ type upload struct {
 	head    []byte // nil after the head was sent
 	chunked bool
 	// announced lists the trailers that may follow the last chunk.
-	announced header.List
-	pieces    net.Buffers
-	pause     time.Duration // how long the backend may stall
+	announced    header.List
+	pieces       net.Buffers
+	stallTimeout time.Duration // how long the backend may stall
 
 	// last is true once src has returned the whole body, so that any unsent bytes are in memory.
 	last atomic.Bool
@@ -55,24 +55,24 @@ type upload struct {
 	srcErr, sendErr    error
 	// deadline is the deadline for the response, and is zero until the request has been sent. The end field is the
 	// overall deadline, or zero if there is none.
-	by, end time.Time
+	deadline, end time.Time
 }
 
 // lastWait limits how long to keep sending the rest of a request body after the response has finished. After
 // that, the connection is closed.
 const lastWait = time.Second
 
-// begin takes ownership of the request body and starts sending the request.
-func (s *Server) begin(c *backendConn, req *Request, deadline time.Time) *upload {
+// startUpload takes ownership of the request body and starts sending the request.
+func (s *Server) startUpload(c *backendConn, req *Request, deadline time.Time) *upload {
 	u := &upload{
-		server:    s,
-		conn:      c,
-		src:       req.Coming,
-		head:      append([]byte(nil), req.head...),
-		chunked:   req.chunked(),
-		announced: req.announced(),
-		pause:     req.timeout(&s.cfg),
-		done:      make(chan struct{}),
+		server:       s,
+		conn:         c,
+		src:          req.Coming,
+		head:         append([]byte(nil), req.head...),
+		chunked:      req.chunked(),
+		announced:    req.announced(),
+		stallTimeout: req.timeout(&s.cfg),
+		done:         make(chan struct{}),
 	}
 	if req.Timeout > 0 {
 		u.end = deadline
@@ -122,7 +122,7 @@ func (u *upload) send(data []byte, last bool) error {
 	u.pieces = p // the array is reused
 
 	for len(p) > 0 {
-		if err := u.conn.SetWriteDeadline(time.Now().Add(u.pause)); err != nil {
+		if err := u.conn.SetWriteDeadline(time.Now().Add(u.stallTimeout)); err != nil {
 			return err
 		}
 		n, err := p.WriteTo(u.conn.Conn)
@@ -159,17 +159,17 @@ func (u *upload) sent(err error) {
 	}
 
 	now := time.Now()
-	u.by = now
+	u.deadline = now
 	if !isTimeout(err) { // after a write timeout, the backend has used up its time
-		u.by = now.Add(u.pause)
+		u.deadline = now.Add(u.stallTimeout)
 	}
 	// On a closed connection, Read fails anyway.
-	_ = u.conn.SetReadDeadline(u.conn.wake(now, u.until(), minPollInterval))
+	_ = u.conn.SetReadDeadline(u.conn.wakeTime(now, u.until(), minPollInterval))
 }
 
-// goOn replaces backendConn.goOn while an upload is running.
-func (u *upload) goOn(timeoutErr error) error {
-	again, err := u.conn.look()
+// handleTimeout replaces backendConn.handleTimeout while an upload is running.
+func (u *upload) handleTimeout(timeoutErr error) error {
+	again, err := u.conn.pollClient()
 	if err != nil {
 		return err
 	}
@@ -181,16 +181,16 @@ func (u *upload) goOn(timeoutErr error) error {
 	if !deadline.IsZero() && !now.Before(deadline) {
 		return timeoutErr
 	}
-	return u.conn.SetReadDeadline(u.conn.wake(now, deadline, again))
+	return u.conn.SetReadDeadline(u.conn.wakeTime(now, deadline, again))
 }
 
 // until returns the current deadline for the response, or zero if there is none yet.
 func (u *upload) until() time.Time {
-	endsEarlier := !u.end.IsZero() && u.end.Before(u.by)
-	if u.by.IsZero() || endsEarlier {
+	endsEarlier := !u.end.IsZero() && u.end.Before(u.deadline)
+	if u.deadline.IsZero() || endsEarlier {
 		return u.end
 	}
-	return u.by
+	return u.deadline
 }
 
 // responseBegun sets the deadline for the rest of the response head.
@@ -200,7 +200,7 @@ func (u *upload) responseBegun() error {
 	u.responded = true
 	u.conn.upload = nil
 	now := time.Now()
-	return u.conn.await(now, now.Add(u.pause))
+	return u.conn.await(now, now.Add(u.stallTimeout))
 }
 
 // finish waits for the upload, or aborts it if the source hasn't returned the whole body. It reports whether
@@ -238,8 +238,8 @@ func (u *upload) stop() {
 	<-u.done
 }
 
-// cut returns a *SourceError if the Source failed. u may be nil.
-func (u *upload) cut() error {
+// sourceError returns a *SourceError if the Source failed. u may be nil.
+func (u *upload) sourceError() error {
 	if u == nil {
 		return nil
 	}

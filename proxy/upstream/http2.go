@@ -37,7 +37,7 @@ type http2Transport struct {
 	client *http.Transport
 	// The requests semaphore limits in-flight requests. The dialing semaphore lets only one request dial at a
 	// time, so that the others can share its connection.
-	requests, making semaphore
+	requests, dialing semaphore
 
 	mu   sync.Mutex
 	list []*http2Conn
@@ -46,8 +46,8 @@ type http2Transport struct {
 // http2Conn is one HTTP/2 connection.
 type http2Conn struct {
 	*http.ClientConn
-	addr netip.Addr
-	born time.Time
+	addr     netip.Addr
+	openedAt time.Time
 	// used is true after the first request on the connection.
 	used atomic.Bool
 	// conn is the connection underneath net/http.
@@ -63,7 +63,7 @@ func newHTTP2Transport(s *Server) *http2Transport {
 		s.tls.NextProtos = []string{"h2"}
 	}
 
-	t := &http2Transport{server: s, requests: make(semaphore, s.cfg.MaxConns), making: make(semaphore, 1)}
+	t := &http2Transport{server: s, requests: make(semaphore, s.cfg.MaxConns), dialing: make(semaphore, 1)}
 	t.client = &http.Transport{
 		Protocols:              &protocols,
 		DisableCompression:     true,
@@ -72,7 +72,7 @@ func newHTTP2Transport(s *Server) *http2Transport {
 		IdleConnTimeout:        s.cfg.IdleTimeout,
 		// Pings are disabled because gRPC servers close connections that ping more than once in 5 minutes. A
 		// dead connection is detected by TCP, or by a request timing out.
-		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerConnection: connWindow, MaxReceiveBufferPerStream: h2flow.MostWindow},
+		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerConnection: connWindow, MaxReceiveBufferPerStream: h2flow.MaxWindow},
 	}
 	return t
 }
@@ -142,22 +142,22 @@ func (t *http2Transport) open(deadline time.Time) (*http2Conn, error) {
 		return nil, err
 	}
 	t.server.give(h2flow.FirstWindow)
-	if c := t.free(); c != nil {
+	if c := t.reserveExisting(); c != nil {
 		return c, nil
 	}
 
 	if latest := time.Now().Add(t.server.cfg.ConnectTimeout); latest.Before(deadline) {
 		deadline = latest
 	}
-	if t.making.enter(deadline) != nil {
+	if t.dialing.enter(deadline) != nil {
 		return nil, errTimeout
 	}
-	defer t.making.leave()
-	if c := t.free(); c != nil {
+	defer t.dialing.leave()
+	if c := t.reserveExisting(); c != nil {
 		return c, nil
 	}
 
-	c := &http2Conn{born: time.Now()}
+	c := &http2Conn{openedAt: time.Now()}
 	ctx, cancel := context.WithDeadline(context.WithValue(context.Background(), dialedKey{}, c), deadline)
 	defer cancel()
 	var err error
@@ -176,8 +176,8 @@ func (t *http2Transport) open(deadline time.Time) (*http2Conn, error) {
 	return c, nil
 }
 
-// free reserves a stream on an existing connection, or returns nil if none has capacity.
-func (t *http2Transport) free() *http2Conn {
+// reserveExisting reserves a stream on an existing connection, or returns nil if none has capacity.
+func (t *http2Transport) reserveExisting() *http2Conn {
 	t.mu.Lock()
 	all := slices.Clone(t.list)
 	t.mu.Unlock()
@@ -186,7 +186,7 @@ func (t *http2Transport) free() *http2Conn {
 	for _, c := range all {
 		switch {
 		// resolver.has may wait for a lookup.
-		case c.Err() != nil || now.Sub(c.born) > t.server.cfg.MaxConnAge || !t.server.resolver.has(c.addr):
+		case c.Err() != nil || now.Sub(c.openedAt) > t.server.cfg.MaxConnAge || !t.server.resolver.has(c.addr):
 			t.forget(c)
 		case c.InFlight() < (connWindow-spareWindow)/h2flow.FirstWindow && c.Available() > 0 && c.Reserve() == nil:
 			return c
@@ -231,7 +231,7 @@ func (t *http2Transport) do(req *Request, resp *Response, deadline time.Time) (b
 	if t.requests.enter(time.Now().Add(s.cfg.ConnWait)) != nil {
 		return nil, uncertain, s.unsent(errBusy, Busy)
 	}
-	body := &http2Body{of: t}
+	body := &http2Body{transport: t}
 	mustClose := true
 	defer func() { // even after a panic
 		if mustClose {
@@ -246,7 +246,7 @@ func (t *http2Transport) do(req *Request, resp *Response, deadline time.Time) (b
 
 	began := time.Now()
 	ctx, cancel := context.WithCancel(context.Background())
-	body.watch = watchdog{client: req.Client, cancel: cancel, timeout: req.timeout(&s.cfg), longestGap: s.cfg.longestPoll()}
+	body.watch = watchdog{client: req.Client, cancel: cancel, timeout: req.timeout(&s.cfg), longestPoll: s.cfg.longestPoll()}
 	if req.Timeout > 0 {
 		body.watch.end = deadline
 	}
@@ -257,7 +257,7 @@ func (t *http2Transport) do(req *Request, resp *Response, deadline time.Time) (b
 			c.Release()
 			return nil, uncertain, ErrCut
 		}
-		body.session = &http2Session{of: req.BackendSession, conn: c.conn}
+		body.session = &http2Session{backend: req.BackendSession, conn: c.conn}
 		body.session.watch(&trace)
 	}
 	if req.Interim != nil {
@@ -283,16 +283,16 @@ func (t *http2Transport) do(req *Request, resp *Response, deadline time.Time) (b
 	}
 
 	if err == nil {
-		err = t.take(resp, body.response)
+		err = t.copyHead(resp, body.response)
 	}
 	if err == nil {
-		resp.pass(req, Version20)
+		resp.adoptHead(req, Version20)
 		body.length = body.response.ContentLength
 		mustClose = false
 		return body, uncertain, nil
 	}
 
-	if uploadErr := body.upload.failed(); uploadErr != nil {
+	if uploadErr := body.upload.sourceError(); uploadErr != nil {
 		return nil, uncertain, uploadErr
 	}
 	if watchErr != nil {
@@ -331,7 +331,7 @@ func (w *watchdog) interim(req *Request) func(int, textproto.MIMEHeader) error {
 		if code == http.StatusEarlyHints {
 			var scratch Response
 			h := head{status: code, fields: scratch.appendFields(nil, http.Header(from))}
-			w.tell(func() { req.Interim.EarlyHints(h.endToEnd(false, len(req.ID) > 0)) })
+			w.queueHint(func() { req.Interim.EarlyHints(h.endToEnd(false, len(req.ID) > 0)) })
 		}
 		return nil
 	}
@@ -397,8 +397,8 @@ func afterFailure(err error, used bool) delivery {
 // http2Session keeps a BackendSession open until the HTTP/2 stream has really ended. This is needed because
 // net/http resets streams in the background, after the body is closed.
 type http2Session struct {
-	of   *BackendSession
-	conn *meteredConn
+	backend *BackendSession
+	conn    *meteredConn
 
 	mu sync.Mutex
 	// begun is set when the request header has been sent. ended is set when the stream ends, and closed is set
@@ -449,6 +449,6 @@ func (s *http2Session) note(flag *bool) {
 	s.left = s.left || leaves
 	s.mu.Unlock()
 	if leaves {
-		s.of.leave()
+		s.backend.leave()
 	}
 }

@@ -47,7 +47,7 @@ func (t *http2Transport) message(req *Request, body *http2Body) *http.Request {
 			msg.Header[string(f.Name)] = append(msg.Header[string(f.Name)], string(f.Value))
 		}
 	}
-	req.head = req.appendOwn(req.head[:0])
+	req.head = req.appendGenerated(req.head[:0])
 	addLines(msg.Header, req.head)
 	msg.Header["Te"] = trailersToken
 	if _, ok := req.Fields.Value(userAgent); !ok {
@@ -123,8 +123,8 @@ func hasKey(h http.Header, name string) bool {
 	return ok
 }
 
-// take copies the head of a response into resp.
-func (t *http2Transport) take(resp *Response, from *http.Response) error {
+// copyHead copies the head of a response into resp.
+func (t *http2Transport) copyHead(resp *Response, from *http.Response) error {
 	if from.StatusCode > 599 {
 		return fmt.Errorf("the response's status is %d: it must be 100 to 599", from.StatusCode)
 	}
@@ -161,10 +161,10 @@ func (r *Response) appendFields(list header.List, from http.Header) header.List 
 
 // http2Body implements bodyReader for HTTP/2.
 type http2Body struct {
-	of       *http2Transport
-	watch    watchdog
-	session  *http2Session // nil if the request has no BackendSession
-	response *http.Response
+	transport *http2Transport
+	watch     watchdog
+	session   *http2Session // nil if the request has no BackendSession
+	response  *http.Response
 	// upload is set for a streaming request body, and held for a buffered one.
 	upload *http2Upload
 	held   *heldBody
@@ -223,11 +223,11 @@ func (b *http2Body) read(p []byte, limits *readLimits) (n int, err error) {
 	case err == io.EOF:
 		b.done = true
 	case err != nil && !(isTimeout(err) && b.ahead != nil):
-		if uploadErr := b.upload.failed(); uploadErr != nil {
+		if uploadErr := b.upload.sourceError(); uploadErr != nil {
 			err = uploadErr
 		}
 		if b.session != nil {
-			err = b.session.of.explain(err)
+			err = b.session.backend.explain(err)
 		}
 		b.err = err
 	}
@@ -319,6 +319,6 @@ func (b *http2Body) close() {
 		_ = b.response.Body.Close()
 	}
 	b.watch.stop()
-	b.of.requests.leave()
+	b.transport.requests.leave()
 	b.session.close()
 }

@@ -13,17 +13,17 @@ type http2Upload struct {
 	source Source
 	server *Server
 
-	mu      sync.Mutex
-	changed sync.Cond
-	asking  bool   // source.Next is running
-	next    []byte // bytes from the source that have not yet been sent or copied to kept
-	end     bool   // next holds the last bytes of the body
-	err     error
+	mu       sync.Mutex
+	changed  sync.Cond
+	fetching bool   // source.Next is running
+	next     []byte // bytes from the source that have not yet been sent or copied to kept
+	end      bool   // next holds the last bytes of the body
+	err      error
 	// kept holds the start of the body for retries. lost is set once later bytes have been sent, which makes a
 	// retry impossible.
-	kept []byte
-	lost bool
-	over bool
+	kept   []byte
+	lost   bool
+	closed bool
 }
 
 // maxKept is the maximum length of kept, in bytes. body.Overhead includes these bytes.
@@ -35,13 +35,13 @@ func newHTTP2Upload(from Source) *http2Upload {
 	return u
 }
 
-// ask gets the next bytes from the source.
-func (u *http2Upload) ask() {
+// fetch gets the next bytes from the source.
+func (u *http2Upload) fetch() {
 	next, err := u.source.Next()
 
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.asking = false
+	u.fetching = false
 	u.changed.Broadcast()
 
 	u.next = next
@@ -62,8 +62,8 @@ func (u *http2Upload) repeatable() bool {
 	return !u.lost && u.err == nil
 }
 
-// failed returns the source's error, if any. u may be nil.
-func (u *http2Upload) failed() error {
+// sourceError returns the source's error, if any. u may be nil.
+func (u *http2Upload) sourceError() error {
 	if u == nil {
 		return nil
 	}
@@ -85,12 +85,12 @@ func (u *http2Upload) Close() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
-	u.over = true
+	u.closed = true
 	u.changed.Broadcast()
-	if u.asking {
+	if u.fetching {
 		u.source.Stop()
 	}
-	for u.asking {
+	for u.fetching {
 		u.changed.Wait()
 	}
 	u.source.Close()
@@ -123,20 +123,20 @@ func (r *uploadReader) Read(p []byte) (n int, err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
-	if r.isEmpty() && !r.closed && !u.over {
+	if r.isEmpty() && !r.closed && !u.closed {
 		r.watch.sending(false)
-		if !u.asking {
-			u.asking = true
-			go u.ask()
+		if !u.fetching {
+			u.fetching = true
+			go u.fetch()
 		}
-		for u.asking && !r.closed && !u.over {
+		for u.fetching && !r.closed && !u.closed {
 			u.changed.Wait()
 		}
 		r.watch.sending(true)
 	}
 
 	switch {
-	case r.closed || u.over:
+	case r.closed || u.closed:
 		return 0, errClosedBody
 	case r.at < len(u.kept):
 		n = copy(p, u.kept[r.at:])

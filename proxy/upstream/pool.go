@@ -51,7 +51,7 @@ func (p *pool) acquire(deadline time.Time) (*backendConn, error) {
 			return p.await(w, deadline, now)
 		}
 		if c == nil {
-			return p.make(deadline)
+			return p.dialNew(deadline)
 		}
 		if p.usable(c, now) {
 			c.lastUse = now
@@ -82,7 +82,7 @@ func (p *pool) take() (*backendConn, *waiter) {
 	return nil, w
 }
 
-func (p *pool) make(deadline time.Time) (*backendConn, error) {
+func (p *pool) dialNew(deadline time.Time) (*backendConn, error) {
 	ok := false
 	defer func() { // even after a panic
 		if !ok {
@@ -109,7 +109,7 @@ func (p *pool) await(w *waiter, deadline, now time.Time) (*backendConn, error) {
 		c = <-w.given // the connection arrived at the same moment
 	}
 	if c == nil {
-		return p.make(deadline)
+		return p.dialNew(deadline)
 	}
 	return c, nil
 }
@@ -139,14 +139,14 @@ func (p *pool) next() *waiter {
 
 // usable reports whether an idle connection can be reused.
 func (p *pool) usable(c *backendConn, now time.Time) bool {
-	return now.Sub(c.lastUse) <= p.idleTime && now.Sub(c.born) <= p.maxTime && p.fits(c)
+	return now.Sub(c.lastUse) <= p.idleTime && now.Sub(c.openedAt) <= p.maxTime && p.fits(c)
 }
 
 // release returns a connection to the pool.
 func (p *pool) release(c *backendConn) {
 	c.used = true
 	c.lastUse = time.Now()
-	if c.lastUse.Sub(c.born) > p.maxTime || !p.fits(c) {
+	if c.lastUse.Sub(c.openedAt) > p.maxTime || !p.fits(c) {
 		p.discard(c)
 		return
 	}
@@ -225,17 +225,17 @@ type backendConn struct {
 	net.Conn
 	// addr is the remote address, or zero if it is unknown.
 	addr netip.Addr
-	// born is when the connection was opened, and lastUse is when it last entered or left the pool.
-	born, lastUse time.Time
-	used          bool
-	// own is true if the connection does not belong to the pool.
-	own bool
+	// openedAt is when the connection was opened, and lastUse is when it last entered or left the pool.
+	openedAt, lastUse time.Time
+	used              bool
+	// dedicated is true if the connection does not belong to the pool.
+	dedicated bool
 	// sock is the raw socket. It may be nil in tests.
 	sock *socket.Conn
 	// secure is true if the connection uses TLS.
 	secure bool
-	// longestPause is Config.longestPoll.
-	longestPause time.Duration
+	// longestPoll is Config.longestPoll.
+	longestPoll time.Duration
 	// unwatch, if set, stops waiting for the end of Config.Lifetime.
 	unwatch func() bool
 	// request, if set, is sent by the next call to receive.
@@ -245,15 +245,15 @@ type backendConn struct {
 	client Client
 	// deadline is the read deadline, or zero for none. While an upload is running, the upload's deadline
 	// applies instead.
-	by     time.Time
-	upload *upload
-	// pause is the current interval between disconnect checks.
-	pause time.Duration
+	deadline time.Time
+	upload   *upload
+	// pollInterval is the current interval between disconnect checks.
+	pollInterval time.Duration
 }
 
 func newConn(plain net.Conn, addr netip.Addr) *backendConn {
 	now := time.Now()
-	c := &backendConn{Conn: socket.New(plain), addr: addr, born: now, lastUse: now}
+	c := &backendConn{Conn: socket.New(plain), addr: addr, openedAt: now, lastUse: now}
 	c.sock, _ = c.Conn.(*socket.Conn)
 	return c
 }
@@ -266,8 +266,8 @@ func (c *backendConn) Close() error {
 	return c.Conn.Close()
 }
 
-// errSpoiled means that an idle connection was closed or had unexpected data, and nothing was sent on it.
-var errSpoiled = errors.New("the server closed the connection or sent unsolicited data before the request")
+// errStaleConn means that an idle connection was closed or had unexpected data, and nothing was sent on it.
+var errStaleConn = errors.New("the server closed the connection or sent unsolicited data before the request")
 
 // silent reports whether an idle connection is still open and has no pending data.
 //
@@ -276,9 +276,9 @@ var errSpoiled = errors.New("the server closed the connection or sent unsolicite
 // close alert, and discarding a good connection by mistake only costs a handshake.
 func (c *backendConn) silent() bool { return c.sock == nil || c.sock.Silent() }
 
-// later stores a request so that the next call to receive sends it, which saves system calls. It returns false
+// deferSend stores a request so that the next call to receive sends it, which saves system calls. It returns false
 // if the connection doesn't support this.
-func (c *backendConn) later(request []byte) bool {
+func (c *backendConn) deferSend(request []byte) bool {
 	if c.sock == nil || c.secure {
 		return false
 	}
@@ -299,15 +299,15 @@ func (c *backendConn) receive(p []byte) (int, error) {
 		return 0, err // the deadline had already passed: the next receive sends the rest
 	}
 	c.request = nil
-	if err == socket.ErrSpoken {
-		return 0, errSpoiled
+	if err == socket.ErrNotIdle {
+		return 0, errStaleConn
 	}
 	if err != nil || len(unsent) == 0 {
 		return n, err
 	}
 
 	// The kernel accepted only part of the request.
-	if err := c.SetWriteDeadline(c.by); err != nil {
+	if err := c.SetWriteDeadline(c.deadline); err != nil {
 		return 0, err
 	}
 	if _, err := c.Conn.Write(unsent); err != nil {

@@ -159,7 +159,7 @@ func FuzzUpload(f *testing.F) {
 		if err := s.uploads.enter(time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		u := s.begin(newConn(near, netip.Addr{}), req, time.Time{})
+		u := s.startUpload(newConn(near, netip.Addr{}), req, time.Time{})
 		got, err := http.ReadRequest(bufio.NewReader(far))
 		var read []byte
 		if err == nil {
@@ -170,8 +170,8 @@ func FuzzUpload(f *testing.F) {
 		}
 		_ = near.Close()
 		<-u.done
-		if !src.closed || len(s.uploads) != 0 || (u.cut() != nil) != breaks {
-			t.Errorf("closed %v, %d slots taken, cut %v", src.closed, len(s.uploads), u.cut())
+		if !src.closed || len(s.uploads) != 0 || (u.sourceError() != nil) != breaks {
+			t.Errorf("closed %v, %d slots taken, cut %v", src.closed, len(s.uploads), u.sourceError())
 		}
 	})
 }

@@ -44,8 +44,8 @@ type Response struct {
 	head head
 	// text backs head, and small backs Body.
 	text, small []byte
-	// times is stored here to avoid an allocation.
-	times readLimits
+	// limits is stored here to avoid an allocation.
+	limits readLimits
 }
 
 // Reset clears the response but keeps its buffers.
@@ -128,8 +128,8 @@ func (r *Response) Delete(name []byte) {
 	r.Fields = kept
 }
 
-// take parses a response head. It copies text, because the read buffer is reused before the response is sent.
-func (r *Response) take(text []byte) error {
+// parseHead parses a response head. It copies text, because the read buffer is reused before the response is sent.
+func (r *Response) parseHead(text []byte) error {
 	r.text = append(r.text[:0], text...)
 	if err := r.head.read(r.text); err != nil {
 		return err
@@ -139,8 +139,8 @@ func (r *Response) take(text []byte) error {
 	return nil
 }
 
-// pass fills in Fields from the parsed head and appends the gateway's Via entry (RFC 9110 7.6.3).
-func (r *Response) pass(req *Request, version Version) {
+// adoptHead fills in Fields from the parsed head and appends the gateway's Via entry (RFC 9110 7.6.3).
+func (r *Response) adoptHead(req *Request, version Version) {
 	r.Bodiless = req.Method == "HEAD" || r.Status == 204 || r.Status == 304
 	r.Announced, _ = r.head.fields.First(header.Trailer)
 

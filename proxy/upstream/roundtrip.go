@@ -88,11 +88,11 @@ func (s *Server) attempt(req *Request, resp *Response, deadline time.Time) (deli
 		return uncertain, nil
 	}
 
-	resp.times = readLimits{pause: req.timeout(&s.cfg)}
+	resp.limits = readLimits{stallTimeout: req.timeout(&s.cfg)}
 	if req.Timeout > 0 {
-		resp.times.by = deadline
+		resp.limits.deadline = deadline
 	}
-	if err := s.receiveBody(body, &resp.times, req, resp); err != nil {
+	if err := s.receiveBody(body, &resp.limits, req, resp); err != nil {
 		resp.DropBody()
 		return uncertain, s.broken(err)
 	}
@@ -203,7 +203,7 @@ func (s *Server) stream(body bodyReader, limits *readLimits, resp *Response, h *
 	b := bodies.Get().(*Body)
 	b.server = s
 	b.rest = body
-	b.times = *limits
+	b.limits = *limits
 	b.share = share
 	b.begun = h
 	resp.Body = nil
@@ -236,22 +236,22 @@ type watchdog struct {
 	timeout time.Duration
 	// end is the overall deadline, or zero if there is none.
 	end time.Time
-	// longestGap is Config.longestPoll.
-	longestGap time.Duration
+	// longestPoll is Config.longestPoll.
+	longestPoll time.Duration
 
 	// hints queues the interim responses to forward. hintsMu is never held while calling a client.
 	hintsMu sync.Mutex
 	hints   []func()
 
-	mu      sync.Mutex
-	waiting bool
-	upload  bool      // the request body is still being sent
-	by      time.Time // deadline of the current wait, or zero
-	look    time.Time // time of the next disconnect check
-	gap     time.Duration
-	timer   *time.Timer
-	due     time.Time // when the timer fires, or zero if it is stopped
-	ended   error
+	mu           sync.Mutex
+	waiting      bool
+	upload       bool      // the request body is still being sent
+	deadline     time.Time // deadline of the current wait, or zero
+	nextPoll     time.Time // time of the next disconnect check
+	pollInterval time.Duration
+	timer        *time.Timer
+	due          time.Time // when the timer fires, or zero if it is stopped
+	ended        error
 }
 
 // begin starts a wait with the given deadline.
@@ -259,9 +259,9 @@ func (w *watchdog) begin(now, deadline time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.waiting = true
-	w.by = deadline
-	w.gap = minPollInterval
-	w.look = now.Add(minPollInterval)
+	w.deadline = deadline
+	w.pollInterval = minPollInterval
+	w.nextPoll = now.Add(minPollInterval)
 	w.arm(now)
 }
 
@@ -281,10 +281,10 @@ func (w *watchdog) sending(waitsForBackend bool) {
 	if !w.upload {
 		return
 	}
-	w.by = w.end
+	w.deadline = w.end
 	if now := time.Now(); waitsForBackend {
 		if deadline := now.Add(w.timeout); w.end.IsZero() || deadline.Before(w.end) {
-			w.by = deadline
+			w.deadline = deadline
 		}
 		w.arm(now)
 	}
@@ -308,9 +308,9 @@ func (w *watchdog) pause() error {
 // arm ensures that the timer fires no later than needed. If the timer fires early, the check method rearms it.
 // This is cheaper than resetting the timer for each of a request's many short waits.
 func (w *watchdog) arm(now time.Time) {
-	next := w.by
-	if w.client != nil && (next.IsZero() || w.look.Before(next)) {
-		next = w.look
+	next := w.deadline
+	if w.client != nil && (next.IsZero() || w.nextPoll.Before(next)) {
+		next = w.nextPoll
 	}
 	firesInTime := !w.due.IsZero() && !next.Before(w.due)
 	if next.IsZero() || firesInTime {
@@ -336,21 +336,21 @@ func (w *watchdog) check() {
 	}
 
 	now := time.Now()
-	if !w.by.IsZero() && !now.Before(w.by) {
+	if !w.deadline.IsZero() && !now.Before(w.deadline) {
 		w.fail(errTimeout)
 		return
 	}
-	if w.client != nil && !now.Before(w.look) {
+	if w.client != nil && !now.Before(w.nextPoll) {
 		left, again := w.client.Look()
 		if left {
 			w.fail(ErrLeft)
 			return
 		}
 		if again == 0 {
-			w.gap = min(2*w.gap, w.longestGap)
-			again = w.gap
+			w.pollInterval = min(2*w.pollInterval, w.longestPoll)
+			again = w.pollInterval
 		}
-		w.look = now.Add(again)
+		w.nextPoll = now.Add(again)
 	}
 	w.arm(now)
 }
@@ -363,8 +363,8 @@ func (w *watchdog) fail(err error) {
 // cut implements exchange.
 func (w *watchdog) cut() { w.cancel() }
 
-// tell queues a function that writes to the client, so that it runs during the current wait. It does not block.
-func (w *watchdog) tell(f func()) {
+// queueHint queues a function that writes to the client, so that it runs during the current wait. It does not block.
+func (w *watchdog) queueHint(f func()) {
 	w.hintsMu.Lock()
 	w.hints = append(w.hints, f)
 	w.hintsMu.Unlock()

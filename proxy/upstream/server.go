@@ -219,14 +219,14 @@ type bodyReader interface {
 type readLimits struct {
 	// stallTimeout limits the wait for the next byte. deadline applies to the whole body, and
 	// hold is the deadline for buffering it. Both deadlines are optional.
-	pause    time.Duration
-	by, hold time.Time
+	stallTimeout   time.Duration
+	deadline, hold time.Time
 }
 
 // until returns the deadline for a read that starts now.
 func (l *readLimits) until(now time.Time) time.Time {
-	next := now.Add(l.pause)
-	for _, other := range [...]time.Time{l.by, l.hold} {
+	next := now.Add(l.stallTimeout)
+	for _, other := range [...]time.Time{l.deadline, l.hold} {
 		if !other.IsZero() && other.Before(next) {
 			next = other
 		}

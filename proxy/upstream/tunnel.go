@@ -28,9 +28,9 @@ type Tunnel struct {
 	clientEnded, backendEnded atomic.Bool
 }
 
-// ownConn dials a dedicated connection for an upgrade request. Such connections are counted separately from the
+// dialDedicated dials a dedicated connection for an upgrade request. Such connections are counted separately from the
 // pool, with a limit of the same size.
-func (t *http1Transport) ownConn(deadline time.Time) (*backendConn, error) {
+func (t *http1Transport) dialDedicated(deadline time.Time) (*backendConn, error) {
 	if t.switched.enter(time.Now().Add(t.server.cfg.ConnWait)) != nil {
 		return nil, errBusy
 	}
@@ -39,11 +39,11 @@ func (t *http1Transport) ownConn(deadline time.Time) (*backendConn, error) {
 		t.switched.leave()
 		return nil, err
 	}
-	c.own = true
+	c.dedicated = true
 	return c, nil
 }
 
-func (t *http1Transport) closeOwn(c *backendConn) {
+func (t *http1Transport) closeDedicated(c *backendConn) {
 	_ = c.Close()
 	t.switched.leave()
 }
@@ -59,7 +59,7 @@ func (t *http1Transport) switchOver(body *http1Body, req *Request, resp *Respons
 		return err
 	}
 
-	resp.pass(req, Version11)
+	resp.adoptHead(req, Version11)
 	resp.Add(connectionName, upgradeName)
 	resp.Add(upgradeName, chosen)
 
@@ -125,7 +125,7 @@ func (t *Tunnel) Close() error {
 		if t.session != nil && !(t.clientEnded.Load() && t.backendEnded.Load()) { // see http1Body.close
 			t.conn.cut()
 		}
-		t.transport.closeOwn(t.conn)
+		t.transport.closeDedicated(t.conn)
 		defer t.session.leave()
 		if t.load != nil {
 			t.load.Add(-1)

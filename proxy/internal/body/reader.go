@@ -104,7 +104,7 @@ func (r *Reader) Read(p []byte) (n int, err error) {
 			}
 			err = r.fail(err)
 		default:
-			err = r.between()
+			err = r.readFraming()
 		}
 	}
 	return 0, r.status(err)
@@ -121,7 +121,7 @@ func (r *Reader) status(err error) error {
 // Ended reports whether the buffered bytes show that the body is complete. It never blocks.
 func (r *Reader) Ended() bool {
 	for r.err == nil && !r.Done() && !r.framing.Data() && len(r.src.Buffered()) > 0 {
-		_ = r.between() // stored in r.err
+		_ = r.readFraming() // stored in r.err
 	}
 	return r.Done()
 }
@@ -133,7 +133,7 @@ func (r *Reader) await() (err error) {
 		case r.Done():
 			return io.EOF
 		case !r.framing.Data():
-			err = r.between()
+			err = r.readFraming()
 		case len(r.src.Buffered()) > 0:
 			return nil
 		default:
@@ -143,8 +143,8 @@ func (r *Reader) await() (err error) {
 	return r.status(err)
 }
 
-// between reads chunk framing.
-func (r *Reader) between() error {
+// readFraming reads chunk framing.
+func (r *Reader) readFraming() error {
 	b := r.src.Buffered()
 	if len(b) == 0 {
 		return r.fail(r.src.Fill())
@@ -185,7 +185,7 @@ func (r *Reader) Skip() bool {
 			r.framing.Take(n)
 			continue
 		}
-		_ = r.between() // stored in r.err
+		_ = r.readFraming() // stored in r.err
 	}
 	return r.Done()
 }
@@ -391,7 +391,7 @@ func (u *Upload) End() {
 	}
 }
 
-var cutBody = apierror.Malformed("the connection ended in the body")
+var truncatedBody = apierror.Malformed("the connection ended in the body")
 
 // Rejection returns the error response for a body that could not be read.
 func Rejection(err error) *apierror.Sealed {
@@ -405,7 +405,7 @@ func Rejection(err error) *apierror.Sealed {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return apierror.BodyLate
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return cutBody
+		return truncatedBody
 	}
 
 	if revoked, ok := errors.AsType[*revocation.Error](err); ok {
@@ -415,7 +415,7 @@ func Rejection(err error) *apierror.Sealed {
 	if errors.As(err, &m) {
 		return malformedBodies[m]
 	}
-	return cutBody // the connection was reset, so the response will not be read
+	return truncatedBody // the connection was reset, so the response will not be read
 }
 
 // malformedBodies holds the response for each of httpsyntax.MalformedBodies.

@@ -39,8 +39,8 @@ type Store struct {
 func NewStore(b *Budget) *Store {
 	return &Store{
 		budget: b,
-		small:  Memory{size: SmallPiece, warmest: 2 << 20},
-		large:  Memory{size: LargePiece, warmest: 14 << 20},
+		small:  Memory{size: SmallPiece, maxWarm: 2 << 20},
+		large:  Memory{size: LargePiece, maxWarm: 14 << 20},
 	}
 }
 
@@ -161,7 +161,7 @@ func (s *Store) memory(i int) *Memory {
 func (h *Held) Keep() []byte {
 	last := len(h.Pieces) - 1
 	for i := range h.Pieces[:last] {
-		h.giveBack(i)
+		h.freePiece(i)
 	}
 	kept := h.Pieces[last]
 	return kept[:cap(kept)]
@@ -173,14 +173,14 @@ func (h *Held) Release() {
 		return
 	}
 	for i := range h.Pieces {
-		h.giveBack(i)
+		h.freePiece(i)
 	}
 	h.account.Give(Overhead)
 	*h = Held{Pieces: h.Pieces[:0]}
 }
 
-// giveBack frees the i-th piece if it is still held.
-func (h *Held) giveBack(i int) {
+// freePiece frees the i-th piece if it is still held.
+func (h *Held) freePiece(i int) {
 	if p := h.Pieces[i]; p != nil {
 		m := h.store.memory(i)
 		m.give(p)
@@ -191,7 +191,7 @@ func (h *Held) giveBack(i int) {
 
 // Budget limits the memory for bodies, in total and per client. It is safe for concurrent use.
 type Budget struct {
-	total, each int64
+	total, perClient int64
 
 	mu      sync.Mutex
 	held    int64
@@ -200,7 +200,7 @@ type Budget struct {
 
 // NewBudget returns a Budget with the given total and per-client limits in bytes.
 func NewBudget(total, perClient int64) *Budget {
-	return &Budget{total: total, each: perClient, clients: make(map[netip.Addr]int64)}
+	return &Budget{total: total, perClient: perClient, clients: make(map[netip.Addr]int64)}
 }
 
 // Take reserves n bytes for a client, and reports whether they were available.
@@ -213,7 +213,7 @@ func (b *Budget) reserve(client netip.Addr, n int) error {
 
 	used := b.clients[client]
 	switch {
-	case used+int64(n) > b.each:
+	case used+int64(n) > b.perClient:
 		return ErrShareExhausted
 	case b.held+int64(n) > b.total:
 		return ErrNoMemory
@@ -233,10 +233,10 @@ func (b *Budget) Hold(client netip.Addr, n int) {
 }
 
 // Share returns the per-client limit.
-func (b *Budget) Share() int64 { return b.each }
+func (b *Budget) Share() int64 { return b.perClient }
 
 // Largest returns the size of the largest body that one client can have buffered.
-func (b *Budget) Largest() int64 { return b.each - Overhead - LargePiece }
+func (b *Budget) Largest() int64 { return b.perClient - Overhead - LargePiece }
 
 // Give releases n of a client's bytes.
 func (b *Budget) Give(client netip.Addr, n int) {
@@ -281,8 +281,8 @@ func (a Account) Give(n int) { a.budget.Give(a.client, n) }
 // data and is slow to shrink. It is safe for concurrent use.
 type Memory struct {
 	size int
-	// warmest limits the total size in bytes of the free pieces that stay resident.
-	warmest int
+	// maxWarm limits the total size in bytes of the free pieces that stay resident.
+	maxWarm int
 
 	mu sync.Mutex
 	// warm holds free pieces that are resident, and cold holds free pieces whose memory was returned to the
@@ -309,7 +309,7 @@ func (m *Memory) give(p []byte) {
 	p = p[:m.size]
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if (len(m.warm)+1)*m.size <= m.warmest {
+	if (len(m.warm)+1)*m.size <= m.maxWarm {
 		m.warm = append(m.warm, p)
 	} else if cool(p) {
 		m.cold = append(m.cold, p)

@@ -187,7 +187,7 @@ func TestMemoryGoesBack(t *testing.T) {
 	for i := range bodies {
 		bodies[i].Release()
 	}
-	if left := resident(t) - before; left > s.small.warmest+s.large.warmest+4<<20 {
+	if left := resident(t) - before; left > s.small.maxWarm+s.large.maxWarm+4<<20 {
 		t.Errorf("%d KiB of %d MiB are left", left>>10, total>>20)
 	}
 }

@@ -25,8 +25,8 @@ const (
 	// FirstWindow is a stream's initial window. A client may send 65,535 bytes before it learns our settings
 	// (RFC 9113 6.9.2).
 	FirstWindow = 64 << 10
-	// MostWindow is the largest stream window. net/http must be configured as if every stream had it.
-	MostWindow = 1 << 20
+	// MaxWindow is the largest stream window. net/http must be configured as if every stream had it.
+	MaxWindow = 1 << 20
 	// Step is the granularity at which unread bytes are charged. The amount is rounded down to a multiple of
 	// Step.
 	Step = 16 << 10
@@ -49,11 +49,11 @@ type Control struct {
 	unread, held int
 	// spare is the unassigned part of the connection's window. extra holds, for each stream that can receive
 	// data, how far its window exceeds FirstWindow. latest is the most recent stream ID.
-	spare  int
-	extra  map[uint32]int
-	latest uint32
-	told   bool // the first SETTINGS were sent
-	ended  bool
+	spare        int
+	extra        map[uint32]int
+	latest       uint32
+	settingsSent bool // the first SETTINGS were sent
+	ended        bool
 	// watched holds the Watch callbacks by stream. finished holds the callbacks to run once the current write
 	// completes, and belongs to the goroutine that calls Sent.
 	watched  map[uint32]func()
@@ -109,10 +109,10 @@ func (c *Control) Received(p []byte) {
 				c.begin(f.stream())
 			}
 		case reset:
-			tell(c.end(f.stream()))
+			callIfSet(c.end(f.stream()))
 		}
 		if c.client && f.ends() {
-			tell(c.end(f.stream()))
+			callIfSet(c.end(f.stream()))
 		}
 	}
 }
@@ -138,8 +138,8 @@ func (c *Control) Sent(p []byte) []byte {
 		at := len(p) - len(rest) // the offset just after f
 		switch f.kind() {
 		case settings:
-			if !c.told && at+f.length() <= len(p) {
-				c.told = true
+			if !c.settingsSent && at+f.length() <= len(p) {
+				c.settingsSent = true
 				copyOnce()
 				setWindow(p[at:][:f.length()])
 			}
@@ -187,7 +187,7 @@ func (c *Control) Watch(ended func()) {
 	c.watched[c.latest] = ended
 }
 
-func tell(ended func()) {
+func callIfSet(ended func()) {
 	if ended != nil {
 		ended()
 	}
@@ -206,7 +206,7 @@ func (c *Control) update(f *head, at int) (more int) {
 
 	extra, known := c.extra[f.stream()]
 	// A stream that is read as fast as it arrives doubles its window every round trip.
-	more = min(f.increment(), MostWindow-FirstWindow-extra, c.spare)
+	more = min(f.increment(), MaxWindow-FirstWindow-extra, c.spare)
 	if !known || more <= 0 || at < incrementLen || !c.memory.Take(more) {
 		return 0
 	}
@@ -246,10 +246,10 @@ func (c *Control) count(change int) {
 		change += opens
 	}
 	c.unread += change
-	c.settle(max(0, c.unread) / Step * Step)
+	c.setHeld(max(0, c.unread) / Step * Step)
 }
 
-func (c *Control) settle(held int) {
+func (c *Control) setHeld(held int) {
 	switch more := held - c.held; {
 	case c.ended:
 		return
@@ -264,7 +264,7 @@ func (c *Control) settle(held int) {
 // End releases all memory after the connection has closed. It is idempotent.
 func (c *Control) End() {
 	c.mu.Lock()
-	c.settle(0)
+	c.setHeld(0)
 	c.ended = true
 	watched := c.watched
 	c.watched = nil

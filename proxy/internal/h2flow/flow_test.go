@@ -82,7 +82,7 @@ func TestWindows(t *testing.T) {
 		return f
 	}
 	first := written(func(f *http2.Framer) error {
-		return f.WriteSettings(http2.Setting{ID: http2.SettingMaxFrameSize, Val: 1 << 20}, http2.Setting{ID: http2.SettingInitialWindowSize, Val: MostWindow})
+		return f.WriteSettings(http2.Setting{ID: http2.SettingMaxFrameSize, Val: 1 << 20}, http2.Setting{ID: http2.SettingInitialWindowSize, Val: MaxWindow})
 	})
 	if n, _ := first.(*http2.SettingsFrame).Value(http2.SettingInitialWindowSize); n != FirstWindow {
 		t.Errorf("the first window is %d", n)
@@ -100,7 +100,7 @@ func TestWindows(t *testing.T) {
 			f := written(func(f *http2.Framer) error { return f.WriteWindowUpdate(stream, uint32(before)) })
 			window += int(f.(*http2.WindowUpdateFrame).Increment) - before
 		}
-		if want := FirstWindow + min(MostWindow-FirstWindow, max(0, spare-int(stream/2)*(MostWindow-FirstWindow))); window != want || rounds > 6 {
+		if want := FirstWindow + min(MaxWindow-FirstWindow, max(0, spare-int(stream/2)*(MaxWindow-FirstWindow))); window != want || rounds > 6 {
 			t.Errorf("stream %d has a window of %d after %d round trips, want %d", stream, window, rounds, want)
 		}
 	}

@@ -27,12 +27,12 @@ func send(fd uintptr, p []byte) (int, syscall.Errno) {
 	return call(syscall.SYS_SENDTO, fd, p, syscall.MSG_NOSIGNAL)
 }
 
-// mostBytes limits each system call, because the garbage collector may be waiting for it to return.
-const mostBytes = 64 << 10
+// maxCallBytes limits each system call, because the garbage collector may be waiting for it to return.
+const maxCallBytes = 64 << 10
 
 // call makes a non-blocking system call without notifying the scheduler.
 func call(trap, fd uintptr, p []byte, flags int) (int, syscall.Errno) {
-	p = p[:min(len(p), mostBytes)]
+	p = p[:min(len(p), maxCallBytes)]
 	for {
 		n, _, err := syscall.RawSyscall6(trap, fd, uintptr(unsafe.Pointer(unsafe.SliceData(p))), uintptr(len(p)), uintptr(flags), 0, 0)
 		if err == 0 {

@@ -23,10 +23,10 @@ func (c *Conn) SetDeadline(t time.Time) error {
 }
 
 // SetReadDeadline implements net.Conn.
-func (c *Conn) SetReadDeadline(t time.Time) error { return c.readBy.change(t) }
+func (c *Conn) SetReadDeadline(t time.Time) error { return c.readDeadline.change(t) }
 
 // SetWriteDeadline implements net.Conn.
-func (c *Conn) SetWriteDeadline(t time.Time) error { return c.writeBy.change(t) }
+func (c *Conn) SetWriteDeadline(t time.Time) error { return c.writeDeadline.change(t) }
 
 // deadline is a lazily updated I/O deadline. Most deadlines only move later and never expire, and setting the
 // runtime's timer costs four times as much as recording the new time. The timer is therefore left alone, and is
@@ -37,7 +37,7 @@ type deadline struct {
 	mu sync.Mutex
 	// The at field is the real deadline. timer is the deadline that the runtime knows, which is never later.
 	// Zero means no deadline.
-	by, timer time.Time
+	at, timer time.Time
 	// missed is the last deadline that expired, and overdue counts the bytes transferred after it.
 	missed  time.Time
 	overdue int
@@ -47,7 +47,7 @@ func (d *deadline) change(t time.Time) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	d.by = t
+	d.at = t
 	if t.IsZero() {
 		return nil
 	}
@@ -58,20 +58,20 @@ func (d *deadline) change(t time.Time) error {
 	return d.set(t)
 }
 
-// early reports whether err came from the timer firing before the real deadline, in which case the caller
+// firedEarly reports whether err came from the timer firing before the real deadline, in which case the caller
 // should retry.
-func (d *deadline) early(err error) bool {
+func (d *deadline) firedEarly(err error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		return false
 	}
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.by.IsZero() && !time.Now().Before(d.by) {
+	if !d.at.IsZero() && !time.Now().Before(d.at) {
 		return false
 	}
-	d.timer = d.by
-	return d.set(d.by) == nil
+	d.timer = d.at
+	return d.set(d.at) == nil
 }
 
 // lastChance is called after an operation has failed with err. If the deadline has expired, it runs the
@@ -87,11 +87,11 @@ func (d *deadline) lastChance(err error, attempt func() (n int, done bool)) erro
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.missed.Equal(d.by) {
-		d.missed = d.by
+	if !d.missed.Equal(d.at) {
+		d.missed = d.at
 		d.overdue = 0
 	}
-	if d.by.Equal(Interrupt) || d.overdue >= maxOverdue {
+	if d.at.Equal(Interrupt) || d.overdue >= maxOverdue {
 		return err
 	}
 

@@ -24,7 +24,7 @@ type Conn struct {
 	tcp *net.TCPConn
 	raw syscall.RawConn
 	// The read and write deadlines.
-	readBy, writeBy deadline
+	readDeadline, writeDeadline deadline
 
 	in struct {
 		sync.Mutex
@@ -57,8 +57,8 @@ func New(c net.Conn) net.Conn {
 	}
 
 	s := &Conn{tcp: tcp, raw: raw}
-	s.readBy.set = tcp.SetReadDeadline
-	s.writeBy.set = tcp.SetWriteDeadline
+	s.readDeadline.set = tcp.SetReadDeadline
+	s.writeDeadline.set = tcp.SetWriteDeadline
 	// Method values allocate, so create them once.
 	s.in.step = s.receive
 	s.in.look = s.peek
@@ -93,9 +93,9 @@ func (c *Conn) ReadLate(b Buffer) (int, error) {
 	return c.read()
 }
 
-// ErrSpoken is returned by Ask if the peer had already sent data or closed the connection. In that case,
+// ErrNotIdle is returned by Ask if the peer had already sent data or closed the connection. In that case,
 // nothing was sent.
-var ErrSpoken = errors.New("the peer sent data or closed the connection while it was idle")
+var ErrNotIdle = errors.New("the peer sent data or closed the connection while it was idle")
 
 // Ask sends a request and reads the start of the response into p. It saves a system call, because its first
 // read both verifies that the peer is silent and prepares the wait for the response.
@@ -119,11 +119,11 @@ func (c *Conn) read() (int, error) {
 	in.n = 0
 	in.err = nil
 	err := c.raw.Read(in.step)
-	for err != nil && c.readBy.early(err) {
+	for err != nil && c.readDeadline.firedEarly(err) {
 		err = c.raw.Read(in.step)
 	}
 	if err != nil && len(in.request) == 0 { // a request is not sent once it is too late for the response
-		err = c.readBy.lastChance(err, func() (int, bool) {
+		err = c.readDeadline.lastChance(err, func() (int, bool) {
 			done := c.try(in.step)
 			return in.n, done
 		})
@@ -133,7 +133,7 @@ func (c *Conn) read() (int, error) {
 	if err == nil {
 		err = in.err
 	}
-	return in.n, c.failed("read", err)
+	return in.n, c.wrapError("read", err)
 }
 
 // receive makes one read attempt. It returns false to be called again when the socket is readable.
@@ -146,11 +146,11 @@ func (c *Conn) receive(fd uintptr) bool {
 
 	if len(in.request) > 0 {
 		if err != syscall.EAGAIN {
-			in.err = ErrSpoken
+			in.err = ErrNotIdle
 			return true
 		}
 		if in.request, err = sendAll(fd, in.request); err != 0 {
-			in.err = c.failed("write", err)
+			in.err = c.wrapError("write", err)
 		}
 		return len(in.request) > 0 // otherwise wait for the response
 	}
@@ -194,11 +194,11 @@ func (c *Conn) Write(p []byte) (int, error) {
 	out.p = p
 	out.err = nil
 	err := c.raw.Write(out.step)
-	for err != nil && c.writeBy.early(err) {
+	for err != nil && c.writeDeadline.firedEarly(err) {
 		err = c.raw.Write(out.step)
 	}
 	if err != nil {
-		err = c.writeBy.lastChance(err, func() (int, bool) {
+		err = c.writeDeadline.lastChance(err, func() (int, bool) {
 			before := len(out.p)
 			done := c.try(out.step)
 			return before - len(out.p), done
@@ -210,7 +210,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	}
 	n := len(p) - len(out.p)
 	out.p = nil
-	return n, c.failed("write", err)
+	return n, c.wrapError("write", err)
 }
 
 // send makes one write attempt. It returns false to be called again when the socket is writable.
@@ -245,8 +245,8 @@ func (c *Conn) try(step func(fd uintptr) bool) (done bool) {
 	return done
 }
 
-// failed wraps an error in the same way as package net.
-func (c *Conn) failed(op string, err error) error {
+// wrapError wraps an error in the same way as package net.
+func (c *Conn) wrapError(op string, err error) error {
 	switch err := err.(type) {
 	case nil:
 		return nil

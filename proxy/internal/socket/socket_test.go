@@ -190,7 +190,7 @@ func TestAsk(t *testing.T) {
 
 	write(t, far, "?")
 	awaitInput(near)
-	if _, unsent, err := near.Ask([]byte("hello"), p); err != socket.ErrSpoken || string(unsent) != "hello" {
+	if _, unsent, err := near.Ask([]byte("hello"), p); err != socket.ErrNotIdle || string(unsent) != "hello" {
 		t.Errorf("%q, %v", unsent, err)
 	}
 }
@@ -200,7 +200,7 @@ func TestAskWhoHasLeft(t *testing.T) {
 	near, far := pair(t)
 	_ = far.Close()
 	awaitInput(near)
-	if _, unsent, err := near.Ask([]byte("hello"), make([]byte, 8)); err != socket.ErrSpoken || string(unsent) != "hello" {
+	if _, unsent, err := near.Ask([]byte("hello"), make([]byte, 8)); err != socket.ErrNotIdle || string(unsent) != "hello" {
 		t.Errorf("%q, %v", unsent, err)
 	}
 }

@@ -9,12 +9,12 @@ import (
 
 // Clients tracks the usage of all clients. It is safe for concurrent use.
 type Clients struct {
-	maxConns, maxConnsEach int
+	maxConns, maxConnsPerClient int
 
-	mu    sync.Mutex
-	conns int
-	by    map[netip.Addr]*Use
-	free  []*Use // free list of at most maxFree entries
+	mu     sync.Mutex
+	conns  int
+	byAddr map[netip.Addr]*Use
+	free   []*Use // free list of at most maxFree entries
 }
 
 // maxFree limits the length of the free list. The list is worthwhile because, behind a trusted proxy, every
@@ -34,7 +34,7 @@ type Use struct {
 
 // New returns a Clients with a total and a per-client connection limit.
 func New(maxConns, maxConnsEach int) *Clients {
-	return &Clients{maxConns: maxConns, maxConnsEach: maxConnsEach, by: make(map[netip.Addr]*Use)}
+	return &Clients{maxConns: maxConns, maxConnsPerClient: maxConnsEach, byAddr: make(map[netip.Addr]*Use)}
 }
 
 // clientKey groups IPv6 addresses by /64, because a host usually controls the whole prefix.
@@ -76,7 +76,7 @@ func (c *Clients) Enter(ip netip.Addr, exempt bool) (use *Use, rejected string) 
 // add counts a connection for a client. It returns nil if the client is at its limit.
 func (c *Clients) add(ip netip.Addr, exempt bool) *Use {
 	use := c.hold(ip)
-	if use.key.IsValid() && use.conns >= c.maxConnsEach && !exempt {
+	if use.key.IsValid() && use.conns >= c.maxConnsPerClient && !exempt {
 		c.drop(use)
 		return nil
 	}
@@ -111,8 +111,8 @@ func (c *Clients) Leave(use *Use) {
 // Request is an in-flight request, which counts against its client's limit until End is called. The zero value
 // counts nothing.
 type Request struct {
-	use *Use
-	of  *Clients // set if the request holds a reference to use
+	use     *Use
+	clients *Clients // set if the request holds a reference to use
 }
 
 // Begin counts a request from a directly connected client.
@@ -142,7 +142,7 @@ func (r Request) Key() netip.Addr { return r.use.key }
 // End stops counting the request and resets r to the zero value.
 func (r *Request) End() {
 	use := r.use
-	clients := r.of
+	clients := r.clients
 	*r = (Request{})
 	if use == nil {
 		return
@@ -160,14 +160,14 @@ func (r *Request) End() {
 func (c *Clients) Known() (clients, conns int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.by), c.conns
+	return len(c.byAddr), c.conns
 }
 
 // Connections returns a client's number of connections.
 func (c *Clients) Connections(ip netip.Addr) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if use := c.by[clientKey(ip)]; use != nil {
+	if use := c.byAddr[clientKey(ip)]; use != nil {
 		return use.conns
 	}
 	return 0
@@ -176,7 +176,7 @@ func (c *Clients) Connections(ip netip.Addr) int {
 // hold finds or creates a client's entry and takes a reference, which drop releases.
 func (c *Clients) hold(ip netip.Addr) *Use {
 	key := clientKey(ip)
-	use := c.by[key]
+	use := c.byAddr[key]
 	if use == nil {
 		if last := len(c.free) - 1; last >= 0 {
 			use = c.free[last]
@@ -185,7 +185,7 @@ func (c *Clients) hold(ip netip.Addr) *Use {
 			use = new(Use)
 		}
 		use.key = key
-		c.by[key] = use
+		c.byAddr[key] = use
 	}
 	use.refs++
 	return use
@@ -196,7 +196,7 @@ func (c *Clients) drop(use *Use) {
 	if use.refs > 0 {
 		return
 	}
-	delete(c.by, use.key)
+	delete(c.byAddr, use.key)
 	if len(c.free) < maxFree && use.requests.Load() == 0 {
 		c.free = append(c.free, use)
 	}

@@ -34,32 +34,32 @@ type clientConn struct {
 	peer     server.Peer
 	// ctx is fasthttp's context for the current request. It contains only the stand-in.
 	ctx *fasthttp.RequestCtx
-	// entering is true until the gateway starts reading the PROXY header or TLS handshake. proxied is nil
+	// needsHandshake is true until the gateway starts reading the PROXY header or TLS handshake. proxied is nil
 	// unless a PROXY header is expected, and secure is nil without TLS. With TLS, c.Conn is c.secure, which in
 	// turn wraps c.paced.
-	entering bool
-	proxied  *proxyProtocolConn
-	paced    *pacedConn
-	secure   *tls.Conn
+	needsHandshake bool
+	proxied        *proxyProtocolConn
+	paced          *pacedConn
+	secure         *tls.Conn
 
 	// buf holds the bytes received from the client. The current request head comes first and ends at the offset
 	// in the head field, and buf[r:w] is unread. This group of fields belongs to the connection's goroutine,
 	// except during an upload, when it belongs to the goroutine that forwards the body.
-	buf       *buffer
-	scan      scanner
-	head      int
-	r, w      int
-	begun     bool // the wait for the first request has begun
-	rejection *apierror.Sealed
-	stand     []byte // the unread part of the stand-in
-	unserved  bool   // the handler has not seen the current request yet
-	body      body.Reader
-	bodyPace  body.Pace
-	readPace  body.Pace // tracks how fast the client reads the response
-	closes    bool      // the client asked to close the connection
-	trailers  bool      // the client accepts trailers
-	expectant bool      // the client is waiting for "100 Continue"
-	hold      time.Time // if set, a read that is still blocked at this time returns ErrPause
+	buf             *buffer
+	scan            scanner
+	head            int
+	r, w            int
+	begun           bool // the wait for the first request has begun
+	rejection       *apierror.Sealed
+	standIn         []byte // the unread part of the stand-in
+	unserved        bool   // the handler has not seen the current request yet
+	body            body.Reader
+	bodyPace        body.Pace
+	readPace        body.Pace // tracks how fast the client reads the response
+	closes          bool      // the client asked to close the connection
+	trailers        bool      // the client accepts trailers
+	expectsContinue bool      // the client is waiting for "100 Continue"
+	hold            time.Time // if set, a read that is still blocked at this time returns ErrPause
 	// upload is set if the request body is streamed. It runs concurrently with the handler and may outlast the
 	// response.
 	upload *body.Upload
@@ -72,15 +72,15 @@ type clientConn struct {
 	// early is the response byte that Look sent ahead, or 0.
 	early byte
 
-	// doing is the connection's state: stateBusy, stateIdle, stateWaking or stateWoken.
-	doing atomic.Uint32
-	// since is when the connection last became idle, in Unix nanoseconds.
-	since  atomic.Int64
-	linger atomic.Bool
+	// state is the connection's state: stateBusy, stateIdle, stateWaking or stateWoken.
+	state atomic.Uint32
+	// idleSince is when the connection last became idle, in Unix nanoseconds.
+	idleSince atomic.Int64
+	linger    atomic.Bool
 	// unreadBody is true if the connection closes while the client may still be sending a request body.
 	unreadBody atomic.Bool
-	// handed is true after the HTTP/2 server has taken over the connection.
-	handed atomic.Bool
+	// handedOver is true after the HTTP/2 server has taken over the connection.
+	handedOver atomic.Bool
 	// outlived is true if an upload may still be running after the connection's last request.
 	outlived atomic.Bool
 	once     sync.Once
@@ -130,7 +130,7 @@ func (c *clientConn) writePaced(to net.Conn, p []byte) (written int, err error) 
 		c.readPace.Note(n, time.Since(start))
 		written += n
 
-		slowButReading := n > 0 && isLate(err)
+		slowButReading := n > 0 && isTimeout(err)
 		failed := err != nil && !slowButReading
 		if failed || written == len(p) {
 			return written, c.record.Unsent(len(p)-written, err)
@@ -141,7 +141,7 @@ func (c *clientConn) writePaced(to net.Conn, p []byte) (written int, err error) 
 // SetDeadline never fails, even on a closed connection, because an error would stop fasthttp from calling the
 // hijack handler.
 func (c *clientConn) SetDeadline(t time.Time) error {
-	if c.handed.Load() {
+	if c.handedOver.Load() {
 		return nil
 	}
 	_ = c.Conn.SetDeadline(t)
@@ -168,7 +168,7 @@ func (c *clientConn) lingerOnClose() { c.linger.Store(true) }
 
 // Close closes the connection. Only the first call has an effect.
 func (c *clientConn) Close() error {
-	if c.handed.Load() {
+	if c.handedOver.Load() {
 		return nil
 	}
 
@@ -179,7 +179,7 @@ func (c *clientConn) Close() error {
 		if c.outlived.Load() {
 			c.endUpload()
 		}
-		c.finish()
+		c.finishRecord()
 		if c.outlived.Load() {
 			c.dropBuffer()
 		}
@@ -235,7 +235,7 @@ func drainBody(c net.Conn, stopping *atomic.Bool) {
 				lastRead = time.Now()
 			}
 		}
-		if isLastRound || (err != nil && !isLate(err)) {
+		if isLastRound || (err != nil && !isTimeout(err)) {
 			return
 		}
 	}
@@ -276,7 +276,7 @@ func (c *clientConn) probe() (left bool, again time.Duration) {
 	case gone:
 		r.CutBy(telemetry.ByClient)
 		return true, 0
-	case !ended || c.early != 0 || c.underWay():
+	case !ended || c.early != 0 || c.isUploading():
 		return false, 0
 	case !r.Pending():
 		c.early = 'H'

@@ -50,14 +50,14 @@ func TestPaced(t *testing.T) {
 		t.Errorf("wrote %d, %v: %q", n, err, sock.written)
 	}
 	sock.take = []int{3, 0}
-	if n, err := p.Write([]byte("0123456789ab")); n != 3 || !isLate(err) {
+	if n, err := p.Write([]byte("0123456789ab")); n != 3 || !isTimeout(err) {
 		t.Errorf("wrote %d, %v", n, err)
 	}
 	sock.take = []int{3, 9}
 	if err := p.SetWriteDeadline(time.Now().Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := p.Write([]byte("0123456789ab")); n != 3 || !isLate(err) {
+	if n, err := p.Write([]byte("0123456789ab")); n != 3 || !isTimeout(err) {
 		t.Errorf("with a deadline: wrote %d, %v", n, err)
 	}
 	sock.take = []int{3, 9}
@@ -169,11 +169,11 @@ func TestStalledNode(t *testing.T) {
 	c.Conn, c.buf = &stalledConn{Conn: sock}, &buffer{make([]byte, 8)}
 	const timeout = 10 * time.Millisecond
 	for name, read := range map[string]func() (int, error){
-		"request": func() (int, error) { return c.rest(timeout, false) },
+		"request": func() (int, error) { return c.waitIdle(timeout, false) },
 		"request during shutdown": func() (int, error) {
 			s.draining.Store(true)
 			defer s.draining.Store(false)
-			return c.rest(time.Minute, false)
+			return c.waitIdle(time.Minute, false)
 		},
 		"body": func() (int, error) {
 			c.bodyPace, c.hold = body.Pace{Timeout: timeout}, time.Time{}

@@ -57,16 +57,16 @@ func (c *clientConn) ReadHead(h *httpreq.Head) error {
 	if c.rejection != nil {
 		err = c.rejection
 	} else {
-		opts, err = readHead(c.present(), h, maxFields)
+		opts, err = readHead(c.currentHead(), h, maxFields)
 	}
 	if err != nil {
-		salvage(c.present(), h, maxFields)
+		salvage(c.currentHead(), h, maxFields)
 		return err
 	}
 
 	c.closes = opts.closes
 	c.trailers = opts.trailers
-	c.beginBody(h.Length, opts.expectant, len(h.Announced) > 0)
+	c.beginBody(h.Length, opts.expectsContinue, len(h.Announced) > 0)
 	return nil
 }
 
@@ -96,7 +96,7 @@ func (c *clientConn) ReadBody(req *upstream.Request, account body.Account, buf *
 	if !buf.Wait && (length < 0 || length > int64(cfg.BodyBuffer)) {
 		c.hold = time.Now().Add(holdTime)
 	}
-	err := buf.Held.Collect(cfg.Bodies, account, r, cmp.Or(buf.Most, cfg.BodyBuffer))
+	err := buf.Held.Collect(cfg.Bodies, account, r, cmp.Or(buf.Limit, cfg.BodyBuffer))
 	c.hold = time.Time{}
 
 	switch err {
@@ -137,21 +137,21 @@ func (c *clientConn) Record(outcome *telemetry.Outcome) {
 	c.record.Respond(outcome)
 }
 
-// settle handles a request body that was not fully read. A short remainder is discarded before the next
+// handleUnreadBody handles a request body that was not fully read. A short remainder is discarded before the next
 // request. The connection is closed instead if the client is waiting for "100 Continue", if a lot of the body
 // remains, or if the body was streamed or could not be read.
-func (c *clientConn) settle() {
+func (c *clientConn) handleUnreadBody() {
 	b := &c.body
-	if !c.underWay() && b.Skip() {
+	if !c.isUploading() && b.Skip() {
 		return
 	}
 	// The response came before the whole body was read.
-	if c.upload != nil || b.Err() != nil || c.expectant || b.Rest() > lingerBytes {
+	if c.upload != nil || b.Err() != nil || c.expectsContinue || b.Rest() > lingerBytes {
 		c.ctx.Response.SetConnectionClose()
 	}
 	if c.ctx.Response.ConnectionClose() {
 		c.lingerOnClose()
-		c.unreadBody.Store(c.upload != nil || !isLate(b.Err())) // a client that timed out gets no more time
+		c.unreadBody.Store(c.upload != nil || !isTimeout(b.Err())) // a client that timed out gets no more time
 	}
 }
 
@@ -165,7 +165,7 @@ const directRead = 2 << 10
 func (c *clientConn) beginBody(length int64, expectsContinue, trailers bool) {
 	cfg := &c.listener.server.cfg
 	// A client that has started sending the body is not waiting for "100 Continue".
-	c.expectant = expectsContinue && c.r == c.w
+	c.expectsContinue = expectsContinue && c.r == c.w
 	c.bodyPace = body.Pace{Timeout: cfg.BodyTimeout}
 	c.body.Start((*bodySource)(c), length, body.Limits{Body: cfg.MaxBody, Trailers: cfg.MaxHeader, Keep: trailers})
 }
@@ -210,8 +210,8 @@ var continueResponse = []byte("HTTP/1.1 100 Continue\r\n\r\n")
 
 // receive blocks until it can return at least one byte of the body or an error.
 func (s *bodySource) receive(p []byte) (int, error) {
-	if s.expectant {
-		s.expectant = false
+	if s.expectsContinue {
+		s.expectsContinue = false
 		if _, err := (*clientConn)(s).Write(continueResponse); err != nil {
 			return 0, err
 		}
@@ -234,7 +234,7 @@ func (s *bodySource) receive(p []byte) (int, error) {
 	}
 
 	n, err := s.Conn.Read(p)
-	paused := mayPause && isLate(err)
+	paused := mayPause && isTimeout(err)
 	if n > 0 || paused {
 		s.bodyPace.Note(n, time.Since(start))
 	}
@@ -260,8 +260,8 @@ func (c *clientConn) bodyRoom() int64 {
 	return int64(len(c.buf.b) - c.r)
 }
 
-// isLate reports whether err is an expired deadline.
-func isLate(err error) bool { return errors.Is(err, os.ErrDeadlineExceeded) }
+// isTimeout reports whether err is an expired deadline.
+func isTimeout(err error) bool { return errors.Is(err, os.ErrDeadlineExceeded) }
 
 // Contain implements body.Owner.
 func (c *clientConn) Contain(err *error) { c.contained(recover(), err, nil) }
@@ -274,8 +274,8 @@ func (c *clientConn) Halt() {
 // Trailers implements body.Owner.
 func (c *clientConn) Trailers() []byte { return c.body.Trailers() }
 
-// underWay reports whether an upload is still reading the body.
-func (c *clientConn) underWay() bool { return c.upload.UnderWay() }
+// isUploading reports whether an upload is still reading the body.
+func (c *clientConn) isUploading() bool { return c.upload.UnderWay() }
 
 // endUpload waits until the upload has stopped reading the body.
 func (c *clientConn) endUpload() {

@@ -39,7 +39,7 @@ func (c *clientConn) prepare() {
 	if hasProxyHeader {
 		c.proxied = &proxyProtocolConn{Conn: c.Conn}
 		c.Conn = c.proxied
-		c.entering = true
+		c.needsHandshake = true
 	}
 	if cfg.ClientTLS != nil {
 		c.paced = &pacedConn{Conn: c.Conn, client: c}
@@ -47,14 +47,14 @@ func (c *clientConn) prepare() {
 		c.secure = tls.Server(c.paced, cfg.ClientTLS())
 		c.Conn = c.secure
 		c.peer.Scheme = "https"
-		c.entering = true
+		c.needsHandshake = true
 	}
 }
 
-// enter reads the PROXY header and completes the TLS handshake, both within a single HeaderTimeout. It runs on
+// handshake reads the PROXY header and completes the TLS handshake, both within a single HeaderTimeout. It runs on
 // the connection's goroutine, so a slow client doesn't delay others. If it returns false, the caller must close
 // the connection without responding.
-func (c *clientConn) enter() bool {
+func (c *clientConn) handshake() bool {
 	if c.Conn.SetDeadline(time.Now().Add(c.listener.server.cfg.HeaderTimeout)) != nil {
 		return false
 	}
@@ -65,7 +65,7 @@ func (c *clientConn) enter() bool {
 			c.listener.failed(c, FailedProxy, err)
 			return false
 		}
-		if addr.IsValid() && !c.listener.rename(c, addr) {
+		if addr.IsValid() && !c.listener.reassign(c, addr) {
 			c.rejection = apierror.TooManyConns
 		}
 	}
@@ -123,10 +123,10 @@ type pacedConn struct {
 	working     bool
 }
 
-// work acquires or releases a slot in Server.handshakes. A handshake holds its slot only while computing, not
+// setWorking acquires or releases a slot in Server.handshakes. A handshake holds its slot only while computing, not
 // while waiting for the client. This limits the CPU that handshakes can take from requests, however many
 // clients connect.
-func (p *pacedConn) work(on bool) {
+func (p *pacedConn) setWorking(on bool) {
 	if p.handshaking.Load() {
 		p.change(on, true)
 	}
@@ -156,17 +156,17 @@ func (p *pacedConn) change(working, handshaking bool) {
 
 // Read implements net.Conn.
 func (p *pacedConn) Read(b []byte) (int, error) {
-	p.work(false)
+	p.setWorking(false)
 	n, err := p.Conn.Read(b)
-	p.work(true)
+	p.setWorking(true)
 	return n, err
 }
 
 // Write implements net.Conn.
 func (p *pacedConn) Write(b []byte) (int, error) {
 	if p.handshaking.Load() {
-		p.work(false)
-		defer p.work(true)
+		p.setWorking(false)
+		defer p.setWorking(true)
 	}
 	if p.bounded.Load() {
 		return p.Conn.Write(b)
@@ -188,7 +188,7 @@ func (p *pacedConn) SetDeadline(t time.Time) error {
 
 // Close implements net.Conn.
 func (p *pacedConn) Close() error {
-	defer p.client.over()
+	defer p.client.forgetHTTP2()
 	return p.Conn.Close()
 }
 
@@ -237,7 +237,7 @@ var preface = []byte("PRI * HTTP/2.0\r\n\r\n")
 func (c *clientConn) handOver(to net.Conn) {
 	c.readPace = body.Pace{Timeout: c.listener.server.cfg.WriteTimeout}
 	c.peer.HTTP2 = true
-	c.handed.Store(true)
+	c.handedOver.Store(true)
 	if !c.listener.server.cfg.HTTP2.Take(to, &c.peer) {
 		_ = to.Close()
 	}
@@ -251,12 +251,12 @@ func (c *clientConn) speaksHTTP2() bool {
 // beginsHTTP2 reports whether the first request head is a cleartext HTTP/2 preface.
 func (c *clientConn) beginsHTTP2() bool {
 	cfg := &c.listener.server.cfg
-	return cfg.H2C && cfg.HTTP2 != nil && c.secure == nil && bytes.Equal(c.present(), preface)
+	return cfg.H2C && cfg.HTTP2 != nil && c.secure == nil && bytes.Equal(c.currentHead(), preface)
 }
 
-// over removes a closed HTTP/2 connection from the listener.
-func (c *clientConn) over() {
-	if c.handed.Load() {
+// forgetHTTP2 removes a closed HTTP/2 connection from the listener.
+func (c *clientConn) forgetHTTP2() {
+	if c.handedOver.Load() {
 		c.listener.forget(c)
 	}
 }
@@ -283,6 +283,6 @@ func (r *replayConn) Write(p []byte) (int, error) { return r.client.writePaced(r
 
 // Close implements net.Conn.
 func (r *replayConn) Close() error {
-	defer r.client.over()
+	defer r.client.forgetHTTP2()
 	return r.Conn.Close()
 }

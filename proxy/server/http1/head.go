@@ -18,7 +18,7 @@ type buffer struct{ b []byte }
 // after the head. Both are in bytes.
 const (
 	smallBuffer = 4 << 10
-	room        = 512
+	minBodyRoom = 512
 )
 
 // buffers pools the connection buffers. A connection normally uses a small buffer and only switches to a large
@@ -29,7 +29,7 @@ func newBuffers(maxHeader int) *buffers {
 	newPool := func(size int) sync.Pool {
 		return sync.Pool{New: func() any { return &buffer{make([]byte, size)} }}
 	}
-	return &buffers{small: newPool(smallBuffer), large: newPool(max(smallBuffer, maxHeader) + 2*room)}
+	return &buffers{small: newPool(smallBuffer), large: newPool(max(smallBuffer, maxHeader) + 2*minBodyRoom)}
 }
 
 func (p *buffers) put(b *buffer) {
@@ -75,41 +75,41 @@ func standInFor(head []byte) []byte {
 // the connection without a response.
 func (c *clientConn) Read(p []byte) (n int, err error) {
 	defer c.contain(&err, nil)
-	if len(c.stand) == 0 {
+	if len(c.standIn) == 0 {
 		c.endUpload()
-		c.finish()
-		if c.unserved || !c.next() {
+		c.finishRecord()
+		if c.unserved || !c.nextRequest() {
 			c.dropBuffer()
 			return 0, io.EOF
 		}
 		c.unserved = true
-		c.stand = standInFor(c.present())
+		c.standIn = standInFor(c.currentHead())
 	}
 
-	n = copy(p, c.stand)
-	c.stand = c.stand[n:]
+	n = copy(p, c.standIn)
+	c.standIn = c.standIn[n:]
 	return n, nil
 }
 
-// present returns the current request head, which may be incomplete if the request was rejected.
-func (c *clientConn) present() []byte { return c.buf.b[c.scan.start:c.head] }
+// currentHead returns the current request head, which may be incomplete if the request was rejected.
+func (c *clientConn) currentHead() []byte { return c.buf.b[c.scan.start:c.head] }
 
-// next waits for the next request head, and returns false if none arrives. For a malformed head, it sets
+// nextRequest waits for the next request head, and returns false if none arrives. For a malformed head, it sets
 // c.rejection and returns true.
-func (c *clientConn) next() bool {
+func (c *clientConn) nextRequest() bool {
 	c.endUpload()
-	if !c.leaveBody() {
+	if !c.discardBody() {
 		return false
 	}
 
 	c.scan = scanner{}
 	c.rejection = nil
 	c.body.Start(nil, 0, body.Limits{}) // a rejected head has no body
-	c.arrange()
+	c.compactBuffer()
 
-	if c.entering {
-		c.entering = false
-		if !c.enter() {
+	if c.needsHandshake {
+		c.needsHandshake = false
+		if !c.handshake() {
 			return false
 		}
 		if c.speaksHTTP2() {
@@ -142,7 +142,7 @@ func (c *clientConn) receiveHead() bool {
 	armed := false // whether the header deadline has been set
 	for {
 		if c.w > 0 {
-			if done := c.look(cfg.MaxHeader); done {
+			if done := c.scanHead(cfg.MaxHeader); done {
 				if !isFirst || !c.beginsHTTP2() {
 					return true
 				}
@@ -164,18 +164,18 @@ func (c *clientConn) receiveHead() bool {
 		if c.w > 0 {
 			n, err = c.Conn.Read(c.buf.b[c.w:])
 		} else {
-			n, err = c.rest(wait, isFirst)
+			n, err = c.waitIdle(wait, isFirst)
 		}
 		c.w += n
 		if n == 0 && err != nil {
-			return c.broken(err)
+			return c.rejectPartialHead(err)
 		}
 	}
 }
 
-// arrange moves the unread bytes to the start of the buffer. It switches back to a small buffer if they would
+// compactBuffer moves the unread bytes to the start of the buffer. It switches back to a small buffer if they would
 // fill less than half of it.
-func (c *clientConn) arrange() {
+func (c *clientConn) compactBuffer() {
 	pool := c.listener.server.buffers
 	left := c.w - c.r
 	switch {
@@ -205,8 +205,8 @@ func (c *clientConn) grow() bool {
 	return true
 }
 
-// look reports whether the buffer holds a complete head, or enough to reject the request.
-func (c *clientConn) look(maxHeader int) bool {
+// scanHead reports whether the buffer holds a complete head, or enough to reject the request.
+func (c *clientConn) scanHead(maxHeader int) bool {
 	end, err := c.scan.scan(c.buf.b[:c.w])
 	switch {
 	case err != nil:
@@ -215,7 +215,7 @@ func (c *clientConn) look(maxHeader int) bool {
 		c.rejection = apierror.HeaderTooLarge
 	case end > 0:
 		c.head, c.r = end, end
-		if len(c.buf.b)-end < room {
+		if len(c.buf.b)-end < minBodyRoom {
 			c.grow()
 		}
 		return true
@@ -228,13 +228,13 @@ func (c *clientConn) look(maxHeader int) bool {
 	return true
 }
 
-// broken handles a read error before the end of a head, and reports whether an error response should be sent.
+// rejectPartialHead handles a read error before the end of a head, and reports whether an error response should be sent.
 // This is the case if the client sent part of the head and then timed out or half-closed.
-func (c *clientConn) broken(err error) bool {
+func (c *clientConn) rejectPartialHead(err error) bool {
 	switch {
 	case c.w == c.scan.start:
 		return false
-	case isLate(err):
+	case isTimeout(err):
 		c.rejection = lateHead
 	case err == io.EOF:
 		c.rejection = cutHead
@@ -245,9 +245,9 @@ func (c *clientConn) broken(err error) bool {
 	return true
 }
 
-// leaveBody discards the rest of the previous request's body. It returns false if the rest is too long or
+// discardBody discards the rest of the previous request's body. It returns false if the rest is too long or
 // cannot be read.
-func (c *clientConn) leaveBody() bool {
+func (c *clientConn) discardBody() bool {
 	if c.body.Done() {
 		return true
 	}

@@ -40,11 +40,11 @@ type listener struct {
 	endOnce             sync.Once
 	err                 error
 	// rejecting tracks the connections that are being rejected, and the semaphore rejectSlots limits their number.
-	away    sync.WaitGroup
-	leaving chan struct{}
+	rejecting   sync.WaitGroup
+	rejectSlots chan struct{}
 
-	// left is closed once the listener and all its connections are closed.
-	left chan struct{}
+	// allClosed is closed once the listener and all its connections are closed.
+	allClosed chan struct{}
 
 	mu     sync.Mutex
 	conns  map[*clientConn]struct{}
@@ -63,8 +63,8 @@ func newListener(ln net.Listener, s *Server) *listener {
 		done:        make(chan struct{}),
 		ending:      make(chan struct{}),
 		ended:       make(chan struct{}),
-		leaving:     make(chan struct{}, maxLeaving),
-		left:        make(chan struct{}),
+		rejectSlots: make(chan struct{}, maxRejecting),
+		allClosed:   make(chan struct{}),
 		conns:       make(map[*clientConn]struct{}),
 	}
 }
@@ -137,7 +137,7 @@ func (l *listener) pass(c *clientConn) {
 	case l.admitted <- c:
 	case <-l.done:
 		l.forget(c)
-		l.turnAway(c, clientlimit.Stopping)
+		l.reject(c, clientlimit.Stopping)
 	}
 }
 
@@ -162,7 +162,7 @@ func (l *listener) admit(c net.Conn) *clientConn {
 			rejected = clientlimit.Stopping
 		default:
 		}
-		l.turnAway(cc, rejected)
+		l.reject(cc, rejected)
 		return nil
 	}
 
@@ -177,24 +177,24 @@ func (l *listener) admit(c net.Conn) *clientConn {
 
 	if closed {
 		l.server.cfg.Clients.Leave(client)
-		l.turnAway(cc, clientlimit.Stopping)
+		l.reject(cc, clientlimit.Stopping)
 		return nil
 	}
 	return cc
 }
 
-// maxLeaving limits how many rejected connections are sent an error response at once. The rest are simply
+// maxRejecting limits how many rejected connections are sent an error response at once. The rest are simply
 // closed.
-const maxLeaving = 64
+const maxRejecting = 64
 
 // stoppingLinger replaces lingerTime during shutdown.
 const stoppingLinger = 100 * time.Millisecond
 
-// turnAway sends an error response without waiting for a request. It works in a separate goroutine, which first
+// reject sends an error response without waiting for a request. It works in a separate goroutine, which first
 // reads the PROXY header and completes the TLS handshake if necessary. Afterwards it drains the connection
 // briefly so that the client doesn't lose the response.
-func (l *listener) turnAway(c *clientConn, reason string) {
-	l.server.cfg.Metrics.TurnedAway.WithLabelValues(reason).Inc()
+func (l *listener) reject(c *clientConn, reason string) {
+	l.server.cfg.Metrics.Rejected.WithLabelValues(reason).Inc()
 	rejection := apierror.Full
 	linger := lingerTime
 	switch reason {
@@ -209,7 +209,7 @@ func (l *listener) turnAway(c *clientConn, reason string) {
 	}
 
 	select {
-	case l.leaving <- struct{}{}:
+	case l.rejectSlots <- struct{}{}:
 	default:
 		_ = c.Conn.Close()
 		return
@@ -221,9 +221,9 @@ func (l *listener) turnAway(c *clientConn, reason string) {
 		c.Conn = c.secure
 	}
 
-	l.away.Go(func() {
+	l.rejecting.Go(func() {
 		defer c.contain(nil, nil)
-		defer func() { <-l.leaving }()
+		defer func() { <-l.rejectSlots }()
 		defer c.Conn.Close()
 
 		_ = c.Conn.SetDeadline(time.Now().Add(linger))
@@ -241,9 +241,9 @@ func (l *listener) turnAway(c *clientConn, reason string) {
 	})
 }
 
-// rename moves a connection from the proxy's connection count to the count of the client named in the PROXY
+// reassign moves a connection from the proxy's connection count to the count of the client named in the PROXY
 // header. It returns false if that client is at its connection limit.
-func (l *listener) rename(c *clientConn, ip netip.Addr) bool {
+func (l *listener) reassign(c *clientConn, ip netip.Addr) bool {
 	trusted := l.server.cfg.Trusted.Contains(ip)
 	l.mu.Lock()
 	_, open := l.conns[c]
@@ -256,7 +256,7 @@ func (l *listener) rename(c *clientConn, ip netip.Addr) bool {
 	c.peer.Trusted = trusted
 	c.setAddress(ip)
 	if !ok {
-		l.server.cfg.Metrics.TurnedAway.WithLabelValues(clientlimit.TooMany).Inc()
+		l.server.cfg.Metrics.Rejected.WithLabelValues(clientlimit.TooMany).Inc()
 		l.warnOfClient(c)
 	}
 	return ok
@@ -264,13 +264,13 @@ func (l *listener) rename(c *clientConn, ip netip.Addr) bool {
 
 func (l *listener) warnOfClient(c *clientConn) {
 	l.warn("rejecting a client's connections: --max-conns-per-client reached",
-		keyAddress, string(c.peer.Text), keyMaxEach, l.server.cfg.MaxConnsPerClient)
+		keyAddress, string(c.peer.Text), keyMaxConnsPerClient, l.server.cfg.MaxConnsPerClient)
 }
 
 // failed counts and logs a connection that failed before its first request. A missing PROXY header is logged as
 // a warning, because it means that the proxy or the gateway is misconfigured.
 func (l *listener) failed(c *clientConn, step string, err error) {
-	l.server.cfg.Metrics.Unbegun.WithLabelValues(step).Inc()
+	l.server.cfg.Metrics.HandshakeFailures.WithLabelValues(step).Inc()
 	if errors.Is(err, errNoHeader) {
 		l.warn("closing a connection from a trusted proxy", keyAddress, string(c.peer.Text), keyError, err)
 		return
@@ -291,7 +291,7 @@ func (l *listener) warn(msg string, args ...any) {
 	}
 }
 
-// forget stops counting a connection. It updates the metric and the client's count before it closes l.left, so
+// forget stops counting a connection. It updates the metric and the client's count before it closes l.allClosed, so
 // that both are zero when Shutdown returns.
 func (l *listener) forget(c *clientConn) {
 	l.mu.Lock()
@@ -303,7 +303,7 @@ func (l *listener) forget(c *clientConn) {
 	l.connections.Dec()
 	l.server.cfg.Clients.Leave(c.peer.Client)
 	if l.closed && len(l.conns) == 0 {
-		close(l.left)
+		close(l.allClosed)
 	}
 }
 
@@ -315,7 +315,7 @@ func (l *listener) Close() error {
 		l.closed = true
 		close(l.done)
 		if len(l.conns) == 0 {
-			close(l.left)
+			close(l.allClosed)
 		}
 	}
 	return nil

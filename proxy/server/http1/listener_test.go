@@ -23,7 +23,7 @@ type lastGauge struct {
 
 func (g *lastGauge) Dec() {
 	select {
-	case <-g.l.left:
+	case <-g.l.allClosed:
 		g.t.Error("Shutdown can return while a connection is still counted")
 	default:
 	}
@@ -40,7 +40,7 @@ func TestForgetInOrder(t *testing.T) {
 	c := count.l.admit(near)
 	_ = count.l.Close()
 	_ = c.Close()
-	<-count.l.left
+	<-count.l.allClosed
 	if _, conns := s.cfg.Clients.Known(); conns != 0 {
 		t.Errorf("%d connections are left", conns)
 	}

@@ -23,8 +23,8 @@ var (
 type connOptions struct {
 	// closes is true if the client asked to close the connection.
 	closes bool
-	// expectant is true if the client waits for "100 Continue" before sending the body.
-	expectant bool
+	// expectsContinue is true if the client waits for "100 Continue" before sending the body.
+	expectsContinue bool
 	// trailers is true if the client accepts trailers.
 	trailers bool
 }
@@ -71,11 +71,11 @@ func readHead(text []byte, h *httpreq.Head, maxFields int) (opts connOptions, er
 	}
 
 	if h.Old { // RFC 9110 10.1.1, RFC 9112 9.3
-		opts.closes = !lists(h.Fields, header.Connection, "keep-alive")
+		opts.closes = !hasToken(h.Fields, header.Connection, "keep-alive")
 	} else if seen&header.Expect != 0 {
-		opts.expectant = lists(h.Fields, header.Expect, "100-continue")
+		opts.expectsContinue = hasToken(h.Fields, header.Expect, "100-continue")
 	}
-	opts.trailers = seen&header.TE != 0 && lists(h.Fields, header.TE, "trailers")
+	opts.trailers = seen&header.TE != 0 && hasToken(h.Fields, header.TE, "trailers")
 	if seen&header.Connection != 0 {
 		err = opts.readConnection(h, seen)
 	}
@@ -106,13 +106,13 @@ func (o *connOptions) readConnection(h *httpreq.Head, seen header.Traits) error 
 		token, rest, done := header.NextToken(h.Fields[i].Value)
 		for ; !done; token, rest, done = header.NextToken(rest) {
 			switch {
-			case len(token) == 0 || is(token, "keep-alive"):
-			case is(token, "close"):
+			case len(token) == 0 || equalFold(token, "keep-alive"):
+			case equalFold(token, "close"):
 				o.closes = true
 			case header.Lookup(token)&header.Protected != 0:
 				return badConnection
 			default:
-				upgrades = upgrades || is(token, "upgrade")
+				upgrades = upgrades || equalFold(token, "upgrade")
 				h.Fields.Mark(token, header.Hop)
 				h.Announced.Mark(token, header.Hop)
 			}
@@ -151,7 +151,7 @@ func appendProtocols(list []byte, fields header.List) []byte {
 // isHTTP reports whether a protocol can carry HTTP requests.
 func isHTTP(name []byte) bool {
 	for _, p := range [...]string{"h2c", "h2", "h3", "http", "tls"} {
-		if is(name, p) {
+		if equalFold(name, p) {
 			return true
 		}
 	}
@@ -172,15 +172,15 @@ func appendTokens(names, fields header.List, traits header.Traits) header.List {
 	return names
 }
 
-// lists reports whether any field with the given traits contains a token.
-func lists(fields header.List, traits header.Traits, want string) bool {
+// hasToken reports whether any field with the given traits contains a token.
+func hasToken(fields header.List, traits header.Traits, want string) bool {
 	for i := range fields {
 		if fields[i].Traits&traits == 0 {
 			continue
 		}
 		token, rest, done := header.NextToken(fields[i].Value)
 		for ; !done; token, rest, done = header.NextToken(rest) {
-			if is(token, want) {
+			if equalFold(token, want) {
 				return true
 			}
 		}
@@ -188,7 +188,7 @@ func lists(fields header.List, traits header.Traits, want string) bool {
 	return false
 }
 
-func is(value []byte, want string) bool {
+func equalFold(value []byte, want string) bool {
 	return len(value) == len(want) && bytes.EqualFold(value, []byte(want))
 }
 

@@ -40,7 +40,7 @@ func TestReadHead(t *testing.T) {
 			t.Fatal(err)
 		}
 		in := &r.request
-		if in.Method != "POST" || string(in.Host) != "[::1]:80" || !in.Framed || !r.manner.closes || r.manner.expectant || len(in.Fields) != 7 {
+		if in.Method != "POST" || string(in.Host) != "[::1]:80" || !in.Framed || !r.manner.closes || r.manner.expectsContinue || len(in.Fields) != 7 {
 			t.Errorf("read %+v, %+v", in, r.manner)
 		}
 		if v, ok := in.Fields.First(header.Timestamp); !ok || string(v) != "1" {
@@ -63,7 +63,7 @@ func TestReadHead(t *testing.T) {
 		"GET /k HTTP/1.1\r\nHost: h\r\n\r\n":                                                        {},
 		"GET /k HTTP/1.0\r\n\r\n":                                                                   {connOptions: connOptions{closes: true}},
 		"GET /k HTTP/1.0\r\nConnection: keep-alive\r\n\r\n":                                         {},
-		"POST /k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n":          {connOptions: connOptions{expectant: true}},
+		"POST /k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n":          {connOptions: connOptions{expectsContinue: true}},
 		"GET /k HTTP/1.1\r\nHost: h\r\nTE: gzip, trailers\r\nTrailer: X-A\r\n\r\n":                  {connOptions: connOptions{trailers: true}},
 		"GET /k HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: h2c, websocket\r\n\r\n":      {upgrade: "websocket"},
 		"GET /k HTTP/1.1\r\nHost: h\r\nUpgrade: websocket\r\n\r\n":                                  {},

@@ -33,7 +33,7 @@ func (c *clientConn) Send(from *upstream.Response, opts *server.Sending) (length
 	if opts.Linger || (opts.Leaving && !c.closes) { // the client may be sending its next request
 		c.lingerOnClose()
 	}
-	c.settle()
+	c.handleUnreadBody()
 
 	resp.SetStatusCode(from.Status)
 	if string(from.Phrase) != fasthttp.StatusMessage(from.Status) {
@@ -47,7 +47,7 @@ func (c *clientConn) Send(from *upstream.Response, opts *server.Sending) (length
 	switch {
 	case from.Switched != nil:
 		c.record.Lasts(time.Since(c.ctx.Time()))
-		c.tunnel(from.Switched, ownHead(from, *lines), opts.Owner, opts.Credential)
+		c.tunnel(from.Switched, rawHead(from, *lines), opts.Owner, opts.Credential)
 		from.Switched = nil
 	case from.Bodiless:
 		resp.SkipBody = true
@@ -153,7 +153,7 @@ func (c *clientConn) stream(from *upstream.Response, lines []byte, opts *server.
 	boundUnsent(c.Conn)
 	n := from.Coming.Length()
 	if n < 0 && c.Old() {
-		c.streamUntilClose(s, ownHead(from, lines))
+		c.streamUntilClose(s, rawHead(from, lines))
 		return
 	}
 	c.chunked = n < 0
@@ -205,8 +205,8 @@ func (c *clientConn) streamUntilClose(s *stream, head []byte) {
 	})
 }
 
-// ownHead serializes the head of a response that bypasses fasthttp.
-func ownHead(resp *upstream.Response, lines []byte) []byte {
+// rawHead serializes the head of a response that bypasses fasthttp.
+func rawHead(resp *upstream.Response, lines []byte) []byte {
 	head := make([]byte, 0, len(lines)+64)
 	head = append(head, "HTTP/1.1 "...)
 	head = fasthttp.AppendUint(head, resp.Status)

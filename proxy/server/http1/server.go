@@ -59,10 +59,10 @@ type Config struct {
 
 // Metrics are the metrics that a Server updates.
 type Metrics struct {
-	Connections prometheus.Gauge
-	Pauses      prometheus.Counter
-	TurnedAway  *prometheus.CounterVec // label: a clientlimit reason
-	Unbegun     *prometheus.CounterVec // label: FailedTLS or FailedProxy
+	Connections       prometheus.Gauge
+	Pauses            prometheus.Counter
+	Rejected          *prometheus.CounterVec // label: a clientlimit reason
+	HandshakeFailures *prometheus.CounterVec // label: FailedTLS or FailedProxy
 }
 
 // Server serves client connections. It is safe for concurrent use.
@@ -129,7 +129,7 @@ func (s *Server) Serve(ln net.Listener) error {
 	s.mu.Unlock()
 
 	go l.run() // stopped by l.end
-	defer l.away.Wait()
+	defer l.rejecting.Wait()
 	if err := s.server.Serve(l); err != nil {
 		_ = l.end() // the listener has already failed
 		return fmt.Errorf("accept on %v: %w", ln.Addr(), err)
@@ -158,7 +158,7 @@ func (s *Server) Shutdown(ctx context.Context, serving bool) error {
 	s.mu.Unlock()
 
 	if serving {
-		s.bidFarewell(ctx, listeners)
+		s.serveGracePeriod(ctx, listeners)
 	}
 	for _, l := range listeners {
 		_ = l.Close()
@@ -193,51 +193,51 @@ func (s *Server) Cut(apis map[string]bool) { s.tunnels.cut(apis, false) }
 
 // The states of a client connection. Shutdown may only close idle connections.
 const (
-	busy    uint32 = iota
-	resting        // waiting for the first byte of a request
-	waking         // Shutdown is about to interrupt the wait
-	woken          // Shutdown has interrupted the wait
+	stateBusy   uint32 = iota
+	stateIdle          // waiting for the first byte of a request
+	stateWaking        // Shutdown is about to interrupt the wait
+	stateWoken         // Shutdown has interrupted the wait
 )
 
 const (
-	// farewell is how long Shutdown keeps serving active connections. A connection counts as active if it has
+	// gracePeriod is how long Shutdown keeps serving active connections. A connection counts as active if it has
 	// been idle for less than this long. It will probably carry another request, whose response can then close
 	// the connection cleanly.
-	farewell = time.Second
-	// lastLook is the timeout for one final read before Shutdown closes an idle connection, in case a request
+	gracePeriod = time.Second
+	// finalReadTimeout is the timeout for one final read before Shutdown closes an idle connection, in case a request
 	// has just arrived.
-	lastLook = 5 * time.Millisecond
-	// firstLook replaces lastLook for a new connection, whose client is about to send its first request.
-	firstLook = time.Second
+	finalReadTimeout = 5 * time.Millisecond
+	// firstRequestTimeout replaces finalReadTimeout for a new connection, whose client is about to send its first request.
+	firstRequestTimeout = time.Second
 )
 
-// rest waits for the first bytes of a request. Shutdown interrupts the wait, but a request that has already
+// waitIdle waits for the first bytes of a request. Shutdown interrupts the wait, but a request that has already
 // arrived is still served.
-func (c *clientConn) rest(wait time.Duration, first bool) (n int, err error) {
+func (c *clientConn) waitIdle(wait time.Duration, first bool) (n int, err error) {
 	srv := c.listener.server
 	now := time.Now()
 	if err := c.Conn.SetReadDeadline(now.Add(wait)); err != nil {
 		return 0, err
 	}
 
-	c.since.Store(now.UnixNano())
-	c.doing.Store(resting)
+	c.idleSince.Store(now.UnixNano())
+	c.state.Store(stateIdle)
 	if !srv.draining.Load() { // otherwise drain may have missed this connection
 		n, err = c.await()
 	}
-	if !c.doing.CompareAndSwap(resting, busy) {
-		for c.doing.Load() != woken { // drain is setting the deadline
+	if !c.state.CompareAndSwap(stateIdle, stateBusy) {
+		for c.state.Load() != stateWoken { // drain is setting the deadline
 			runtime.Gosched()
 		}
 	}
 
-	failed := err != nil && !isLate(err)
+	failed := err != nil && !isTimeout(err)
 	if n > 0 || failed || !srv.draining.Load() {
 		return n, err
 	}
-	timeout := lastLook
+	timeout := finalReadTimeout
 	if first {
-		timeout = min(wait, firstLook)
+		timeout = min(wait, firstRequestTimeout)
 	}
 	if err := c.Conn.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return 0, err
@@ -245,12 +245,12 @@ func (c *clientConn) rest(wait time.Duration, first bool) (n int, err error) {
 	return c.await()
 }
 
-// bidFarewell keeps serving for up to a second while any connection is active. It returns at once if
+// serveGracePeriod keeps serving for up to a second while any connection is active. It returns at once if
 // Proxy.Leave was called early enough.
-func (s *Server) bidFarewell(ctx context.Context, listeners []*listener) {
-	end := time.NewTimer(farewell)
+func (s *Server) serveGracePeriod(ctx context.Context, listeners []*listener) {
+	end := time.NewTimer(gracePeriod)
 	defer end.Stop()
-	poll := time.NewTicker(farewell / 50)
+	poll := time.NewTicker(gracePeriod / 50)
 	defer poll.Stop()
 
 	for anyInUse(listeners) {
@@ -266,10 +266,10 @@ func (s *Server) bidFarewell(ctx context.Context, listeners []*listener) {
 
 // anyInUse reports whether any idle connection became idle within the last second.
 func anyInUse(listeners []*listener) bool {
-	recent := time.Now().Add(-farewell).UnixNano()
+	recent := time.Now().Add(-gracePeriod).UnixNano()
 	for _, l := range listeners {
 		for _, c := range l.list() {
-			if c.doing.Load() == resting && c.since.Load() > recent {
+			if c.state.Load() == stateIdle && c.idleSince.Load() > recent {
 				return true
 			}
 		}
@@ -283,16 +283,16 @@ func (s *Server) drain(ctx context.Context, listeners []*listener) {
 	s.draining.Store(true)
 	for _, l := range listeners {
 		for _, c := range l.list() {
-			if c.doing.CompareAndSwap(resting, waking) {
+			if c.state.CompareAndSwap(stateIdle, stateWaking) {
 				_ = c.Conn.SetReadDeadline(socket.Interrupt) // fails only if the connection is closed
-				c.doing.Store(woken)
+				c.state.Store(stateWoken)
 			}
 		}
 	}
 
 	for _, l := range listeners {
 		select {
-		case <-l.left:
+		case <-l.allClosed:
 		case <-ctx.Done():
 			return
 		}
@@ -347,9 +347,9 @@ func (c *clientConn) contained(v any, err *error, after func()) {
 	}
 }
 
-// finish completes the record of the previous response, whether or not it was sent. A panic here loses the
+// finishRecord completes the record of the previous response, whether or not it was sent. A panic here loses the
 // record but doesn't fail a request.
-func (c *clientConn) finish() {
+func (c *clientConn) finishRecord() {
 	defer c.contain(nil, nil)
 	if c.streams {
 		c.record.End(c.body.Received)
@@ -360,11 +360,11 @@ func (c *clientConn) finish() {
 
 // Log attribute keys.
 const (
-	keyAddress  = "address"
-	keyError    = "error"
-	keyMaxConns = "maxConns"
-	keyMaxEach  = "maxConnsPerClient"
-	keyReason   = "reason"
+	keyAddress           = "address"
+	keyError             = "error"
+	keyMaxConns          = "maxConns"
+	keyMaxConnsPerClient = "maxConnsPerClient"
+	keyReason            = "reason"
 )
 
 // debugLogger logs fasthttp's messages at debug level, because each concerns only one client.

@@ -134,14 +134,14 @@ func (t *tunnel) run() {
 	defer t.client.contain(nil, t.cut)
 	wg.Go(func() {
 		defer t.client.contain(nil, t.cut)
-		t.pass(t.client.Conn, t.server)
+		t.relay(t.client.Conn, t.server)
 	})
 
 	if len(t.early) > 0 && t.write(t.server, t.early) != nil {
 		t.cut()
 		return
 	}
-	t.pass(t.server, t.client.Conn)
+	t.relay(t.server, t.client.Conn)
 }
 
 // side is one of the two connections of a tunnel.
@@ -152,11 +152,11 @@ type side interface {
 }
 
 // tunnelPiece is the size in bytes of each direction's default buffer. It is small because most tunnels are
-// usually idle, and passLarge takes over during bulk transfers.
+// usually idle, and relayLarge takes over during bulk transfers.
 const tunnelPiece = 2 << 10
 
-// pass copies one direction until EOF, then propagates the EOF by half-closing the destination.
-func (t *tunnel) pass(to, from side) {
+// relay copies one direction until EOF, then propagates the EOF by half-closing the destination.
+func (t *tunnel) relay(to, from side) {
 	small := make([]byte, tunnelPiece)
 	for {
 		n, err := t.read(from, small)
@@ -165,7 +165,7 @@ func (t *tunnel) pass(to, from side) {
 			return
 		}
 		if n == len(small) && err == nil {
-			err = t.passLarge(to, from)
+			err = t.relayLarge(to, from)
 		}
 		if err == nil {
 			continue
@@ -179,8 +179,8 @@ func (t *tunnel) pass(to, from side) {
 	}
 }
 
-// passLarge copies with a large buffer for as long as each read returns at least tunnelPiece bytes.
-func (t *tunnel) passLarge(to, from side) error {
+// relayLarge copies with a large buffer for as long as each read returns at least tunnelPiece bytes.
+func (t *tunnel) relayLarge(to, from side) error {
 	buf := pieces.Get().(*[upstream.Piece]byte)
 	defer pieces.Put(buf)
 	for {
@@ -208,7 +208,7 @@ func (t *tunnel) read(from side, p []byte) (int, error) {
 			return n, nil
 		}
 		// Traffic in the other direction also resets the idle timeout.
-		if isLate(err) && t.active.Load() > last.UnixNano() {
+		if isTimeout(err) && t.active.Load() > last.UnixNano() {
 			continue
 		}
 		return 0, err

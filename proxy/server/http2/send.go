@@ -128,7 +128,7 @@ func (s *stream) write() {
 
 	switch {
 	case resp.coming != nil:
-		s.pass(resp.coming)
+		s.relay(resp.coming)
 	case resp.held != nil:
 		s.finish(resp.held.Bytes())
 	case resp.lasting != nil:
@@ -184,9 +184,9 @@ func (s *stream) addTrailers(fields header.List) {
 
 var pieces = sync.Pool{New: func() any { return new([upstream.Piece]byte) }}
 
-// pass relays a body from the backend. A truncated response must not look complete, so if the backend fails,
-// pass sends the trailers that response.ending returns. If there is no such function, it resets the stream.
-func (s *stream) pass(b *upstream.Body) {
+// relay relays a body from the backend. A truncated response must not look complete, so if the backend fails,
+// relay sends the trailers that response.ending returns. If there is no such function, it resets the stream.
+func (s *stream) relay(b *upstream.Body) {
 	buf := pieces.Get().(*[upstream.Piece]byte)
 	defer pieces.Put(buf)
 	if http.NewResponseController(s.w).Flush() != nil {

@@ -74,8 +74,8 @@ func New(cfg Config) *Server {
 	s.window = int(min(cfg.Budget.Share(), 1<<30))
 	streams := min(maxStreams, max(1, s.window/2/h2flow.FirstWindow))
 	s.spare = s.window - streams*h2flow.FirstWindow
-	s.others = s.serveIdling(streams, cfg.IdleTimeout)
-	s.trusted = s.serveIdling(streams, cfg.TrustedIdleTimeout)
+	s.others = s.startInstance(streams, cfg.IdleTimeout)
+	s.trusted = s.startInstance(streams, cfg.TrustedIdleTimeout)
 	return s
 }
 
@@ -83,7 +83,7 @@ func New(cfg Config) *Server {
 // only the oversized request, whereas exceeding net/http's limit would close the whole connection.
 const headerRoom = 8
 
-func (s *Server) serveIdling(streams int, idle time.Duration) *serverInstance {
+func (s *Server) startInstance(streams int, idle time.Duration) *serverInstance {
 	instance := &serverInstance{
 		conns:  handoffListener{conns: make(chan net.Conn), done: make(chan struct{})},
 		served: make(chan struct{}),
@@ -94,14 +94,14 @@ func (s *Server) serveIdling(streams int, idle time.Duration) *serverInstance {
 	instance.server = &http.Server{
 		Handler:        http.HandlerFunc(s.serve),
 		Protocols:      &protocols,
-		ConnContext:    s.recognize,
+		ConnContext:    s.connContext,
 		MaxHeaderBytes: headerRoom * s.cfg.MaxHeader,
 		IdleTimeout:    idle,
 		ErrorLog:       slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams:          streams,
 			MaxReceiveBufferPerConnection: s.window,
-			MaxReceiveBufferPerStream:     h2flow.MostWindow,
+			MaxReceiveBufferPerStream:     h2flow.MaxWindow,
 			SendPingTimeout:               quietPing,
 			PingTimeout:                   pingTimeout,
 		},
@@ -130,12 +130,12 @@ func (s *Server) Take(from net.Conn, peer *server.Peer) bool {
 	case to.conns.conns <- c:
 		return true
 	case <-to.conns.done:
-		s.peer(c)
+		s.takePeer(c)
 		return false
 	}
 }
 
-func (s *Server) peer(c net.Conn) *server.Peer {
+func (s *Server) takePeer(c net.Conn) *server.Peer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	peer := s.peers[c]
@@ -145,9 +145,9 @@ func (s *Server) peer(c net.Conn) *server.Peer {
 
 type peerKey struct{}
 
-// recognize stores a connection's Peer in the context that its requests inherit.
-func (s *Server) recognize(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, peerKey{}, s.peer(c))
+// connContext stores a connection's Peer in the context that its requests inherit.
+func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(ctx, peerKey{}, s.takePeer(c))
 }
 
 // Shutdown sends GOAWAY to all clients and waits for in-flight requests. If ctx expires first, the caller must
@@ -194,18 +194,18 @@ func (h *handoffListener) Close() error {
 // Addr implements net.Listener.
 func (h *handoffListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// deepen grows the goroutine's stack in one step to the size that a request needs. net/http starts each stream
+// growStack grows the goroutine's stack in one step to the size that a request needs. net/http starts each stream
 // with a 2 KiB stack, and growing it gradually would cost a seventh of a request's CPU time in copying.
 //
 //go:noinline
-func deepen(i int) byte {
+func growStack(i int) byte {
 	var room [8 << 10]byte
 	return room[i]
 }
 
 // serve handles one stream.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
-	deepen(0)
+	growStack(0)
 	st := streams.Get().(*stream)
 	st.begin(s, w, r)
 	defer func() {

@@ -147,7 +147,7 @@ func (s *stream) ReadBody(req *upstream.Request, account body.Account, buf *serv
 
 	short := length > 0 && length <= int64(cfg.BodyBuffer)
 	if short || buf.Wait {
-		err := buf.Held.Collect(cfg.Bodies, account, &s.body, cmp.Or(buf.Most, cfg.BodyBuffer))
+		err := buf.Held.Collect(cfg.Bodies, account, &s.body, cmp.Or(buf.Limit, cfg.BodyBuffer))
 		if (short && err == nil) || s.body.Done() {
 			req.Body = buf.Held.Pieces
 			req.Trailers = s.Trailers()
@@ -160,7 +160,7 @@ func (s *stream) ReadBody(req *upstream.Request, account body.Account, buf *serv
 		return err
 	}
 
-	s.source.patient = req.ResponseTimeout == upstream.Forever
+	s.source.noTimeout = req.ResponseTimeout == upstream.Forever
 	s.upload = body.NewUpload(s, &s.body, buf.Held)
 	req.Coming = s.upload
 	req.Length = length
@@ -254,8 +254,8 @@ type source struct {
 	buf    []byte
 	r, w   int
 	pace   body.Pace
-	// patient disables the body timeout.
-	patient bool
+	// noTimeout disables the body timeout.
+	noTimeout bool
 }
 
 func (s *source) begin(owner *stream) {
@@ -303,7 +303,7 @@ func (s *source) receive(p []byte) (int, error) {
 		return 0, body.ErrStopped
 	}
 	start := time.Now()
-	if !s.patient { // otherwise, pings detect a dead connection
+	if !s.noTimeout { // otherwise, pings detect a dead connection
 		s.stream.reading.start(s.pace.NextTimeout())
 		defer s.stream.reading.stop()
 	}
@@ -320,8 +320,8 @@ type wait struct {
 	end   func()
 	timer *time.Timer
 
-	mu sync.Mutex
-	by time.Time // zero unless the stream is waiting
+	mu       sync.Mutex
+	deadline time.Time // zero unless the stream is waiting
 	// extended is true once the current wait has been given catchUpTime.
 	extended bool
 }
@@ -343,7 +343,7 @@ func newWait(end func()) *wait {
 // start arms the timeout, and stop disarms it.
 func (w *wait) start(d time.Duration) {
 	w.mu.Lock()
-	w.by = time.Now().Add(d)
+	w.deadline = time.Now().Add(d)
 	w.extended = false
 	w.mu.Unlock()
 	w.timer.Reset(d)
@@ -352,7 +352,7 @@ func (w *wait) start(d time.Duration) {
 func (w *wait) stop() {
 	w.timer.Stop()
 	w.mu.Lock()
-	w.by = time.Time{}
+	w.deadline = time.Time{}
 	w.mu.Unlock()
 }
 
@@ -362,9 +362,9 @@ func (w *wait) check() {
 	defer w.mu.Unlock()
 	now := time.Now()
 	switch {
-	case w.by.IsZero() || now.Before(w.by):
-	case now.Sub(w.by) > maxTimerDelay && !w.extended:
-		w.by = now.Add(catchUpTime)
+	case w.deadline.IsZero() || now.Before(w.deadline):
+	case now.Sub(w.deadline) > maxTimerDelay && !w.extended:
+		w.deadline = now.Add(catchUpTime)
 		w.extended = true
 		w.timer.Reset(catchUpTime)
 	default:
