@@ -87,8 +87,8 @@ func newMetrics(
 		failures: counter("upstream_failures_total",
 			"Backend requests that got no usable response, by reason.", labelAPI, labelReason),
 		retries: counter("upstream_retries_total",
-			"Requests that the node retried, either because of the retries setting or because a reused connection"+
-				" was closed.",
+			"Requests that the node retried, either because of the retries setting or because a reused connection "+
+				"was closed.",
 			labelAPI),
 		notRetried: counter("upstream_retries_refused_total",
 			"Retries that were skipped because a fifth of the API's in-flight requests were already retries.",
@@ -291,8 +291,8 @@ func newRunningMetrics() *runningMetrics {
 		waited: histogram("concurrency_wait_seconds",
 			"Time spent waiting for a concurrency slot, excluding requests that got one immediately.", labelAPI),
 		rejected: newSparseCounters("concurrency_refused_total",
-			"Requests rejected by a concurrency limit, by the limit's level (product, domain or endpoint) and the"+
-				" consumer's product.",
+			"Requests rejected by a concurrency limit, by the limit's level (product, domain or endpoint) and the "+
+				"consumer's product.",
 			labelLevel, labelProduct),
 	}
 }

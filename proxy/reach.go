@@ -36,8 +36,8 @@ func Reach(endpoints []config.Endpoint) []string {
 		hints[i] = pathHint(endpoints[i].Pattern)
 	}
 	for i, winner := range route.Shadowed(routesOf(endpoints)) {
-		hints[i] = fmt.Sprintf("no request reaches this route: %s matches all the same paths and takes precedence; remove one of the"+
-			" two, or make this path more specific",
+		hints[i] = fmt.Sprintf("no request reaches this route: %s matches all the same paths and takes precedence; remove one of the "+
+			"two, or make this path more specific",
 			endpoints[winner].ID())
 	}
 	return hints
@@ -93,8 +93,8 @@ func pathHint(pattern string) string {
 
 	if m := typed.FindStringSubmatch(pattern); m != nil {
 		if m[2] == "path" {
-			return fmt.Sprintf("%s matches only the literal %s, because what follows the colon is a regular expression; write ** for"+
-				" the rest of the path, as in %s",
+			return fmt.Sprintf("%s matches only the literal %s, because what follows the colon is a regular expression; write ** for "+
+				"the rest of the path, as in %s",
 				m[0], m[2], strings.Replace(pattern, m[0], "**", 1))
 		}
 		return fmt.Sprintf("%s matches only the literal %s, because what follows the colon is a regular expression; write {%s}, "+
