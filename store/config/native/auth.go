@@ -121,8 +121,8 @@ func (p *parser) hmac(n *node) *config.HMAC {
 		SingleUse: n.get("singleUse").isTrue(),
 	}
 	if h.SingleUse && h.ClockSkew == 0 {
-		p.Fail(n.get("singleUse").Value, "can't be combined with clockSkew: "+
-			"none, because signatures that never expire would have to be remembered forever")
+		p.Fail(n.get("singleUse").Value, "can't be combined with clockSkew: none, "+
+			"because signatures that never expire would have to be remembered forever")
 	} else if h.SingleUse {
 		p.WarnOfSingleUse(n.get("singleUse").Value, h.ClockSkew)
 	}

@@ -40,7 +40,7 @@ func ReplaceSecrets(stored []byte, replace func(secret string) string) (string, 
 	for _, v := range secretsIn(e.Value, api, "") {
 		if !v.isReference() {
 			replacement := source.Quote(replace(spelledAs(v.Value)))
-			edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: replacement})
+			edits = append(edits, source.Replace(v.Value, replacement))
 		}
 	}
 	return string(source.Apply(text, edits)), true

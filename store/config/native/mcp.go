@@ -31,8 +31,8 @@ func (p *parser) mcp(s, base *settings) {
 		p.Fail(n.Value, "needs a route without # and of at most %d bytes, because each tool is counted as ROUTE#TOOL",
 			config.MaxEndpointBytes-1-config.MaxToolBytes)
 	case base.get("openapi") != nil && (strings.ContainsAny(s.pattern, "{*?") || s.get("serve") == nil):
-		p.Fail(n.Value, "needs a route with a literal path and serve: "+
-			"true, or the operations of the openapi document could take some of its requests")
+		p.Fail(n.Value, "needs a route with a literal path and serve: true, "+
+			"or the operations of the openapi document could take some of its requests")
 	case len(s.get("limits").all()) > 0:
 		p.Fail(s.get("limits").Value, "can't be combined with mcp, "+
 			"because each call counts under its tool instead of the route; move the limits to the API or to the tools")

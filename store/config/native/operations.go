@@ -72,7 +72,7 @@ func (p *parser) serveOperations(base *settings, routes []*settings) {
 
 	for i := range operations {
 		op := &operations[i]
-		for _, v := range source.Find([]source.Value{op.Value}, []string{source.Extension, source.ExtensionAlias}) {
+		for _, v := range op.Value.Find([]string{source.Extension, source.ExtensionAlias}) {
 			p.rejectExtension(v)
 		}
 		s.add(op.Method, op.Path, op, op.Value)

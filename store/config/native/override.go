@@ -133,7 +133,7 @@ func (p *parser) overrideRoutes(v source.Value) source.Value {
 
 func hasOwnURL(route source.Value) bool {
 	b, ok := child(route, "backend")
-	return ok && (b.Kind() != source.KindObject || len(source.Find([]source.Value{b}, []string{"url", "targets"})) > 0)
+	return ok && (b.Kind() != source.KindObject || len(b.Find([]string{"url", "targets"})) > 0)
 }
 
 // withBackend replaces the backend URLs of an API or route, and keeps the other backend settings.
@@ -150,7 +150,7 @@ func withBackend(v source.Value, url string) source.Value {
 func quote(text string) string { return source.Quote(Escape(text)) }
 
 func child(object source.Value, key string) (source.Value, bool) {
-	for _, v := range source.Find([]source.Value{object}, []string{key}) {
+	for _, v := range object.Find([]string{key}) {
 		return v, true
 	}
 	return source.Value{}, false

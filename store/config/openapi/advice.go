@@ -12,15 +12,27 @@ import (
 
 // swaggerFields and openapiFields list the top-level fields of each specification, up to OpenAPI 3.2.
 var (
-	swaggerFields = []string{"swagger", "info", "host", "basePath", "schemes", "consumes", "produces", "paths", "definitions", "parameters", "responses", "securityDefinitions", "security", "tags", "externalDocs"}
-	openapiFields = []string{"openapi", "info", "jsonSchemaDialect", "servers", "paths", "webhooks", "components", "security", "tags", "externalDocs", "$self"}
+	swaggerFields = []string{
+		"swagger", "info", "host", "basePath", "schemes", "consumes", "produces", "paths", "definitions", "parameters",
+		"responses", "securityDefinitions", "security", "tags", "externalDocs",
+	}
+	openapiFields = []string{
+		"openapi", "info", "jsonSchemaDialect", "servers", "paths", "webhooks", "components", "security", "tags",
+		"externalDocs", "$self",
+	}
 )
 
 // successors maps fields of one version to their equivalents in the other.
 var successors = map[string]string{
-	"host": "servers", "basePath": "servers", "schemes": "servers", "definitions": "components.schemas",
-	"parameters": "components.parameters", "responses": "components.responses", "securityDefinitions": "components.securitySchemes",
-	"servers": "host and basePath", "components": "definitions, parameters and responses",
+	"host":                "servers",
+	"basePath":            "servers",
+	"schemes":             "servers",
+	"definitions":         "components.schemas",
+	"parameters":          "components.parameters",
+	"responses":           "components.responses",
+	"securityDefinitions": "components.securitySchemes",
+	"servers":             "host and basePath",
+	"components":          "definitions, parameters and responses",
 }
 
 // Advise warns about the parts of a document that the gateway does not honor, whatever the API's settings.
@@ -29,9 +41,10 @@ func (d *Document) Advise(operations []Operation) {
 		d.topLevel(m)
 	}
 	d.warnOfInlineSettings()
-	for _, v := range source.Find([]source.Value{d.root}, []string{"paths"}, nil, []string{awsAnyMethod}) {
+	for _, v := range d.root.Find([]string{"paths"}, nil, []string{awsAnyMethod}) {
 		d.Warn(v, "is AWS's shorthand for all methods, and is not served: list get, post and the path's other methods")
 	}
+
 	for i := range operations {
 		op := &operations[i]
 		if !strings.Contains(op.Path, "{") {
@@ -76,6 +89,7 @@ func (d *Document) topLevel(m source.Field) {
 	if slices.Contains(fields, m.Key) || strings.HasPrefix(strings.ToLower(m.Key), "x-") {
 		return
 	}
+
 	hint := "extensions begin with x-"
 	if strings.Contains(m.Key, "\u00a0") {
 		hint = "it contains a non-breaking space; replace it with an ordinary one"
@@ -104,24 +118,30 @@ func (d *Document) slashes(pattern string, v source.Value) {
 		case m.Key == "pattern" && m.Kind() == source.KindString:
 			expression = m.Text()
 		case m.Key == "schema":
-			for _, s := range source.Find([]source.Value{d.follow(m.Value)}, []string{"pattern"}) {
+			for _, s := range d.follow(m.Value).Find([]string{"pattern"}) {
 				if s.Kind() == source.KindString {
 					expression = s.Text()
 				}
 			}
 		}
 	}
-	if in != "path" || !strings.Contains(pattern, "{"+name+"}") || !strings.Contains(negated.ReplaceAllString(expression, ""), "/") {
+
+	if in != "path" || !strings.Contains(pattern, "{"+name+"}") {
 		return
 	}
+	if !strings.Contains(negated.ReplaceAllString(expression, ""), "/") {
+		return
+	}
+
 	segments := strings.ReplaceAll(negated.ReplaceAllString(strings.Trim(expression, "^$"), "*"), "*+", "*")
-	d.Warn(v, "{%s} matches a single path segment, but values of this pattern span several: spell them out, as in %s", name,
-		source.Shorten(strings.Replace(pattern, "{"+name+"}", strings.ReplaceAll(segments, `\/`, "/"), 1), source.MaxPathKey))
+	example := strings.Replace(pattern, "{"+name+"}", strings.ReplaceAll(segments, `\/`, "/"), 1)
+	d.Warn(v, "{%s} matches a single path segment, but values of this pattern span several: spell them out, as in %s",
+		name, source.Shorten(example, source.MaxPathKey))
 }
 
 // follow resolves v's $ref, if it has one. It returns an empty object if the result is not an object.
 func (d *Document) follow(v source.Value) source.Value {
-	for _, ref := range source.Find([]source.Value{v}, []string{"$ref"}) {
+	for _, ref := range v.Find([]string{"$ref"}) {
 		if ref.Kind() == source.KindString {
 			if found, ok := d.refs.Find(ref.Text()); ok {
 				found.At, found.Path = v.At, v.Path // report problems at the point of use

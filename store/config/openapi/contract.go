@@ -1,10 +1,12 @@
 package openapi
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
@@ -29,7 +31,7 @@ func (d *Document) Contract(op *Operation, v *config.Validate) *config.Contract 
 	return d.contracts.contract(op, v)
 }
 
-// Schemas checks and returns the schemas that the contracts use, for config.Domain.Schemas.
+// Schemas checks and returns the schemas that the contracts use, for config.API.Schemas.
 func (d *Document) Schemas() []string {
 	if d.contracts == nil {
 		return nil
@@ -64,25 +66,28 @@ func (c *contractReader) contract(op *Operation, v *config.Validate) *config.Con
 			result.Body = c.swaggerBody(operation, attrs)
 		}
 	}
+
 	if form != nil {
 		result.Body = c.swaggerForm(operation, form)
 	}
 	if c.V3 && v.ChecksBody() {
-		for _, body := range source.Find([]source.Value{operation}, []string{"requestBody"}) {
+		for _, body := range operation.Find([]string{"requestBody"}) {
 			if body, ok := c.followed(body); ok {
 				result.Body = c.body(body)
 			}
 		}
 	}
+
 	if len(result.Parameters) > maxParameters {
-		c.Fail(operation, "has %d parameters, but the limit is %d with %s", len(result.Parameters), maxParameters, c.terms.Validate)
+		c.Fail(operation, "has %d parameters, but the limit is %d with %s",
+			len(result.Parameters), maxParameters, c.terms.Validate)
 	}
 	return result
 }
 
 // parameterLists returns the operation's list of parameters, followed by the path item's.
 func (op *Operation) parameterLists() []source.Value {
-	lists := source.Find([]source.Value{op.Value}, []string{"parameters"})
+	lists := op.Value.Find([]string{"parameters"})
 	if op.shared.Raw != "" {
 		lists = append(lists, op.shared)
 	}
@@ -129,7 +134,15 @@ var ignoredHeaders = []string{"accept", "content-type", "authorization"}
 
 // parameter adds a parameter unless the operation has already defined it.
 func (c *contractReader) parameter(to *config.Contract, in source.Value, attrs map[string]source.Value, location string) {
-	p := config.Parameter{Name: textOf(attrs["name"]), In: location, Required: isTrue(attrs["required"]), Empty: isTrue(attrs["allowEmptyValue"]), Schema: config.NoSchema}
+	p := config.Parameter{
+		Name:     textOf(attrs["name"]),
+		In:       location,
+		Required: isTrue(attrs["required"]),
+		Empty:    isTrue(attrs["allowEmptyValue"]),
+		Schema:   config.NoSchema,
+	}
+	isSame := func(other config.Parameter) bool { return other.Name == p.Name && other.In == p.In }
+
 	switch {
 	case c.V3 && location == config.InQuerystring:
 		c.Needs = max(c.Needs, partialSchemasSince)
@@ -140,24 +153,33 @@ func (c *contractReader) parameter(to *config.Contract, in source.Value, attrs m
 	case p.Name == "":
 		c.Fail(in, "has no name: %s needs the name of each parameter", c.terms.Validate)
 		return
-	case location != config.InPath && location != config.InQuery && location != config.InHeader && location != config.InCookie:
-		c.Fail(in, "is located in %s: a parameter must be in path, query, header or cookie", source.Shorten(source.Quote(location), source.MaxShown))
+	case stylesOf[location] == nil:
+		c.Fail(in, "is located in %s: a parameter must be in path, query, header or cookie", reader.Quoted(location))
 		return
 	case location == config.InHeader && slices.Contains(ignoredHeaders, strings.ToLower(p.Name)):
 		return
-	case slices.ContainsFunc(to.Parameters, func(other config.Parameter) bool { return other.Name == p.Name && other.In == p.In }):
+	case slices.ContainsFunc(to.Parameters, isSame):
 		return
 	}
+
+	if c.V3 {
+		c.readStyle(&p, attrs)
+		c.readSchema(&p, attrs)
+	} else {
+		p.Form = collectionForm(textOf(attrs["collectionFormat"]))
+		p.Schema = c.useInline(in)
+	}
+	to.Parameters = append(to.Parameters, p)
+}
+
+// readStyle reads how an OpenAPI 3 parameter is serialized.
+func (c *contractReader) readStyle(p *config.Parameter, attrs map[string]source.Value) {
+	location := p.In
 	p.Form = config.Form{Style: config.StyleSimple}
 	if location == config.InQuery || location == config.InCookie {
 		p.Form = config.Form{Style: config.StyleForm, Explode: true}
 	}
-	if !c.V3 {
-		p.Form = collectionForm(textOf(attrs["collectionFormat"]))
-		p.Schema = c.useInline(in)
-		to.Parameters = append(to.Parameters, p)
-		return
-	}
+
 	if style, ok := attrs["style"]; ok {
 		p.Style = textOf(style)
 		if !slices.Contains(stylesOf[location], p.Style) {
@@ -171,6 +193,10 @@ func (c *contractReader) parameter(to *config.Contract, in source.Value, attrs m
 	if explode, ok := attrs["explode"]; ok {
 		p.Explode = isTrue(explode)
 	}
+}
+
+// readSchema reads an OpenAPI 3 parameter's schema. JSON content takes precedence over the schema and style fields.
+func (c *contractReader) readSchema(p *config.Parameter, attrs map[string]source.Value) {
 	if schema, ok := attrs["schema"]; ok {
 		p.Schema = c.use(schema)
 	}
@@ -179,15 +205,15 @@ func (c *contractReader) parameter(to *config.Contract, in source.Value, attrs m
 			if !config.IsJSON(mediaType(m.Key)) || m.Kind() != source.KindObject {
 				continue
 			}
-			of, _ := c.followed(m.Value) // may refer to components/mediaTypes
-			if schema := source.Find([]source.Value{of}, []string{"schema"}); len(schema) > 0 {
+			media, _ := c.followed(m.Value) // may refer to components/mediaTypes
+			if schema := media.Find([]string{"schema"}); len(schema) > 0 {
 				p.Style, p.Schema = config.StyleJSON, c.use(schema[0])
 			}
 		}
 	}
-	to.Parameters = append(to.Parameters, p)
 }
 
+// stylesOf lists the styles that each parameter location allows.
 var stylesOf = map[string][]string{
 	config.InPath:   {config.StyleSimple, config.StyleLabel, config.StyleMatrix},
 	config.InQuery:  {config.StyleForm, config.StyleSpaces, config.StylePipes, config.StyleDeep},
@@ -203,19 +229,21 @@ func (c *contractReader) body(in source.Value) *config.BodyContract {
 	if !ok || content.Kind() != source.KindObject {
 		return body
 	}
+
 	for _, m := range content.Fields() {
-		one := config.Content{Type: mediaType(m.Key), Schema: config.NoSchema}
-		if m.Kind() == source.KindObject && (config.IsJSON(one.Type) || one.Type == config.FormType || strings.HasSuffix(one.Type, "*")) {
+		media := config.Content{Type: mediaType(m.Key), Schema: config.NoSchema}
+		canValidate := config.IsJSON(media.Type) || media.Type == config.FormType || strings.HasSuffix(media.Type, "*")
+		if m.Kind() == source.KindObject && canValidate {
 			described, _ := c.followed(m.Value) // may refer to components/mediaTypes
-			of := fieldsOf(described)
-			if schema, ok := of["schema"]; ok {
-				one.Schema = c.use(schema)
+			fields := fieldsOf(described)
+			if schema, ok := fields["schema"]; ok {
+				media.Schema = c.use(schema)
 			}
-			if encoding, ok := of["encoding"]; ok && one.Type == config.FormType {
-				one.Forms = formsOf(encoding)
+			if encoding, ok := fields["encoding"]; ok && media.Type == config.FormType {
+				media.Forms = formsOf(encoding)
 			}
 		}
-		body.Content = append(body.Content, one)
+		body.Content = append(body.Content, media)
 	}
 	return body
 }
@@ -225,6 +253,7 @@ func formsOf(encoding source.Value) map[string]config.Form {
 	if encoding.Kind() != source.KindObject {
 		return nil
 	}
+
 	var forms map[string]config.Form
 	for _, m := range encoding.Fields() {
 		if m.Kind() != source.KindObject {
@@ -238,6 +267,7 @@ func formsOf(encoding source.Value) map[string]config.Form {
 		if explode, ok := attrs["explode"]; ok {
 			f.Explode = isTrue(explode)
 		}
+
 		if f != (config.Form{Style: config.StyleForm, Explode: true}) && f.Style != config.StyleDeep {
 			if forms == nil {
 				forms = map[string]config.Form{}
@@ -252,7 +282,7 @@ func formsOf(encoding source.Value) map[string]config.Form {
 
 // mediaTypes reads a consumes field.
 func (c *contractReader) mediaTypes(in source.Value) (types []string) {
-	for _, list := range source.Find([]source.Value{in}, []string{"consumes"}) {
+	for _, list := range in.Find([]string{"consumes"}) {
 		if list.Kind() != source.KindArray {
 			c.InvalidValue(list, `a list of media types, such as ["application/json"]`)
 			continue
@@ -317,6 +347,7 @@ func (c *contractReader) swaggerForm(operation source.Value, fields []source.Fie
 			continue
 		}
 		seen[m.Key] = true
+
 		attrs := fieldsOf(m.Value)
 		properties = append(properties, source.Quote(m.Key)+`:{"$ref":`+refTo(c.useInline(m.Value))+"}")
 		if isTrue(attrs["required"]) {
@@ -330,7 +361,9 @@ func (c *contractReader) swaggerForm(operation source.Value, fields []source.Fie
 			forms[m.Key] = f
 		}
 	}
-	schema := c.add(operation, `{"type":"object","properties":{`+strings.Join(properties, ",")+`},"required":[`+strings.Join(required, ",")+`]}`)
+
+	schema := c.add(operation, fmt.Sprintf(`{"type":"object","properties":{%s},"required":[%s]}`,
+		strings.Join(properties, ","), strings.Join(required, ",")))
 	types := c.swaggerTypes(operation)
 	if !slices.ContainsFunc(types, isForm) {
 		types = []string{config.FormType, "multipart/form-data"}

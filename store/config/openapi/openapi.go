@@ -36,11 +36,17 @@ type Terms struct {
 // Open checks the version of the document in root, which must be an object. It returns nil for an unknown
 // version, because reading on would only produce noise. OpenAPI 3.2 is accepted only if latest is set.
 func Open(p *reader.Parser, root source.Value, terms Terms, latest bool) *Document {
-	const want2, want3, supported = `"2.0"`, `"3.0.x", "3.1.x" or "3.2.x"`, "Swagger 2.0 and OpenAPI 3.0 to 3.2 are read"
+	const (
+		want2     = `"2.0"`
+		want3     = `"3.0.x", "3.1.x" or "3.2.x"`
+		supported = "Swagger 2.0 and OpenAPI 3.0 to 3.2 are read"
+	)
+
 	d := &Document{Parser: p, root: root, terms: terms, refs: References{Root: root}}
 	fields := fieldsOf(root)
 	openapi, isOpenAPI := fields["openapi"]
 	swagger, isSwagger := fields["swagger"]
+
 	switch {
 	case isOpenAPI && isSwagger:
 		p.Fail(openapi, "cannot be combined with swagger: a document has one version, so keep one of the two")
@@ -84,12 +90,15 @@ type Operation struct {
 //
 // The paths object and its path items can hold other fields too. Operations offers each of them to the other
 // function first, and reports those that look like operations unless it returns true.
-func (d *Document) Operations(other func(source.Field) (handled bool), resolve func(item source.Value) []source.Field) (list []Operation) {
+func (d *Document) Operations(
+	other func(source.Field) (handled bool), resolve func(item source.Value) []source.Field,
+) (list []Operation) {
 	const want = "an object of paths"
 	paths, ok := fieldsOf(d.root)["paths"]
 	switch {
 	case !ok && d.V3:
-		d.Warnings.Add(d.root.At, d.root.Path.Field("paths"), "is missing, so the document has no operations: every request fails with HTTP 404 (error 40401)")
+		d.Warnings.Add(d.root.At, d.root.Path.Field("paths"),
+			"is missing, so the document has no operations: every request fails with HTTP 404 (error 40401)")
 		return nil
 	case !ok:
 		d.Missing(d.root, "paths", want)
@@ -98,6 +107,7 @@ func (d *Document) Operations(other func(source.Field) (handled bool), resolve f
 		d.InvalidValue(paths, want)
 		return nil
 	}
+
 	for _, m := range paths.Fields() {
 		switch {
 		case strings.HasPrefix(m.Key, "x-"):
@@ -108,6 +118,7 @@ func (d *Document) Operations(other func(source.Field) (handled bool), resolve f
 		default:
 			d.Pattern(m.Value, m.Key)
 		}
+
 		if m.Kind() != source.KindObject {
 			d.InvalidValue(m.Value, "an object with the path's operations: "+methodFields)
 			continue
@@ -123,11 +134,14 @@ func (d *Document) Operations(other func(source.Field) (handled bool), resolve f
 
 const methodFields = "get, post, put, delete, head, patch, options"
 
-func (d *Document) appendOperations(list []Operation, path source.Field, fields []source.Field, other func(source.Field) bool) []Operation {
+func (d *Document) appendOperations(
+	list []Operation, path source.Field, fields []source.Field, other func(source.Field) bool,
+) []Operation {
 	var parameters source.Value
 	if i := slices.IndexFunc(fields, func(m source.Field) bool { return m.Key == "parameters" }); i >= 0 {
 		parameters = fields[i].Value
 	}
+
 	for _, m := range fields {
 		method := strings.ToUpper(m.Key)
 		switch {
@@ -148,7 +162,8 @@ func (d *Document) appendOperations(list []Operation, path source.Field, fields 
 func (d *Document) notOperation(m source.Field, method string) {
 	switch {
 	case m.Key == "$ref":
-		d.Warn(m.Value, "is not followed, so the path has only the operations that are written here: copy the others in, or bundle the files into one document")
+		d.Warn(m.Value, "is not followed, so the path has only the operations that are written here: copy the others in, "+
+			"or bundle the files into one document")
 	case strings.HasPrefix(m.Key, "x-"):
 	case d.V3 && m.Key == "trace":
 		d.Warn(m.Value, "the method TRACE is not served: such requests fail with HTTP 501 (error 50100)")
@@ -179,6 +194,7 @@ func (d *Document) PathItem(item source.Value) (list []source.Field) {
 				list = append(list, m)
 			}
 		}
+
 		if next.Raw == "" {
 			break
 		}
@@ -203,7 +219,8 @@ func (r *References) Find(reference string) (source.Value, bool) {
 	if plain, err := url.PathUnescape(pointer); err == nil {
 		pointer = plain
 	}
-	if !local || pointer != "" && pointer[0] != '/' || strings.Count(pointer, "/") > config.MaxDepth {
+	isPointer := pointer == "" || pointer[0] == '/'
+	if !local || !isPointer || strings.Count(pointer, "/") > config.MaxDepth {
 		return source.Value{}, false
 	}
 	return r.at(pointer)
@@ -214,28 +231,31 @@ func (r *References) at(pointer string) (source.Value, bool) {
 	if i < 0 {
 		return r.Root, true
 	}
-	in, known := r.objects[pointer[:i]]
+
+	children, known := r.objects[pointer[:i]]
 	if !known {
 		parent, ok := r.at(pointer[:i])
 		if !ok {
 			return source.Value{}, false
 		}
-		in = map[string]source.Value{}
+		children = map[string]source.Value{}
 		switch parent.Kind() {
 		case source.KindObject:
 			for _, m := range parent.Fields() {
-				in[m.Key] = m.Value
+				children[m.Key] = m.Value
 			}
 		case source.KindArray:
 			for i, item := range parent.Items() {
-				in[strconv.Itoa(i)] = item
+				children[strconv.Itoa(i)] = item
 			}
 		}
+
 		if r.objects == nil {
 			r.objects = map[string]map[string]source.Value{}
 		}
-		r.objects[pointer[:i]] = in
+		r.objects[pointer[:i]] = children
 	}
-	v, ok := in[strings.NewReplacer("~1", "/", "~0", "~").Replace(pointer[i+1:])]
+
+	v, ok := children[strings.NewReplacer("~1", "/", "~0", "~").Replace(pointer[i+1:])]
 	return v, ok
 }

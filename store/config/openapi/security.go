@@ -31,6 +31,7 @@ func (d *Document) Security(plugins *config.APIPlugins) *Security {
 	if d.V3 {
 		a.where = "components.securitySchemes"
 	}
+
 	found := []source.Value{d.root}
 	for name := range strings.SplitSeq(a.where, ".") {
 		found = source.Find(found, []string{name})
@@ -52,11 +53,13 @@ func (a *Security) Of(object source.Value) *config.Access {
 	if !ok {
 		return nil
 	}
+
 	access := &config.Access{}
 	if v.Kind() != source.KindArray {
 		a.InvalidValue(v, want)
 		return access
 	}
+
 	for _, item := range v.Items() {
 		if item.Kind() != source.KindObject {
 			a.InvalidValue(item, `an object, such as {"oauth":["read"]}`)
@@ -71,6 +74,7 @@ func (a *Security) Of(object source.Value) *config.Access {
 	if len(access.Ways) > MaxWays {
 		a.Fail(v, "has %d alternatives, but the limit is %d", len(access.Ways), MaxWays)
 	}
+
 	if access.Optional && len(access.Ways) == 0 { // accept any credential that the API supports
 		if a.plugins.APIKey != nil {
 			access.Ways = append(access.Ways, config.Way{Needs: config.WithKey})
@@ -89,6 +93,7 @@ func (a *Security) way(schemes []source.Field) (way config.Way, ok bool) {
 		if strings.HasPrefix(fault, unknownType) {
 			fault += ", or " + a.terms.StopEnforcing
 		}
+
 		var scopes []string
 		if m.Kind() != source.KindArray {
 			a.InvalidValue(m.Value, "a list of scopes, which may be empty")
@@ -99,6 +104,7 @@ func (a *Security) way(schemes []source.Field) (way config.Way, ok bool) {
 				scopes = append(scopes, s)
 			}
 		}
+
 		switch {
 		case fault != "":
 		case isKey && len(scopes) > 0:
@@ -112,6 +118,7 @@ func (a *Security) way(schemes []source.Field) (way config.Way, ok bool) {
 			a.Fail(m.Value, "%s", fault)
 			ok = false
 		}
+
 		if isKey {
 			way.Needs |= config.WithKey
 		} else {
@@ -129,44 +136,58 @@ func (a *Security) Scheme(name string) (isKey bool, fault string) {
 	if !ok {
 		return false, fmt.Sprintf("is not defined in %s", a.where)
 	}
-	for _, ref := range source.Find([]source.Value{v}, []string{"$ref"}) {
-		if ref.Kind() == source.KindString {
-			if found, ok := a.refs.Find(ref.Text()); ok {
-				v = found
-			}
+	attrs := a.stringFields(v)
+
+	kind := attrs["type"]
+	isBearer := kind == "http" && strings.EqualFold(attrs["scheme"], "bearer")
+	isBasic := kind == "basic" || (kind == "http" && strings.EqualFold(attrs["scheme"], "basic"))
+	key, jwt := a.plugins.APIKey, a.plugins.JWT
+
+	switch {
+	case isBearer && key != nil && key.Bearer, isBasic && key != nil && key.Basic:
+		return true, ""
+	case isBearer || kind == "oauth2" || kind == "openIdConnect":
+		if jwt == nil {
+			return false, missingPlugin(a.terms.JWT)
 		}
-	}
-	attrs := map[string]string{}
-	if v.Kind() == source.KindObject {
-		for _, m := range v.Fields() {
-			if m.Kind() == source.KindString {
-				attrs[m.Key] = m.Text()
-			}
-		}
-	}
-	needs := a.terms.JWT
-	switch key := a.plugins.APIKey; {
-	case key != nil && key.Bearer && attrs["type"] == "http" && strings.EqualFold(attrs["scheme"], "bearer"):
-		isKey = true
-	case key != nil && key.Basic && (attrs["type"] == "basic" || attrs["type"] == "http" && strings.EqualFold(attrs["scheme"], "basic")):
-		isKey = true
-	case attrs["type"] == "oauth2" || attrs["type"] == "openIdConnect" || attrs["type"] == "http" && strings.EqualFold(attrs["scheme"], "bearer"):
-	case attrs["type"] != "apiKey":
+		return false, ""
+	case kind != "apiKey":
 		return false, fmt.Sprintf(unknownType+" %s, which the gateway cannot check: use bearer, oauth2, openIdConnect or apiKey",
-			source.Shorten(source.Quote(strings.TrimSpace(attrs["type"]+" "+attrs["scheme"])), source.MaxShown))
-	case a.plugins.JWT != nil && a.plugins.JWT.ReadsTokenFrom(attrs["in"], attrs["name"]): // Swagger 2.0 has no other way to describe a bearer token
-	default:
-		isKey, needs = true, a.terms.APIKey
-		if key != nil && !key.ReadsKeyFrom(attrs["in"], attrs["name"]) {
-			in := attrs["in"]
-			if in == config.InQuery {
-				in = "query parameter"
-			}
-			return true, fmt.Sprintf("expects the key in the %s %s, but %s reads %s: make them match", source.Shorten(source.Quote(attrs["name"]), source.MaxShown), in, a.terms.APIKey, key.Sources())
+			reader.Quoted(strings.TrimSpace(kind+" "+attrs["scheme"])))
+	case jwt != nil && jwt.ReadsTokenFrom(attrs["in"], attrs["name"]):
+		return false, "" // Swagger 2.0 has no other way to describe a bearer token
+	}
+	return true, a.keyFault(attrs["in"], attrs["name"])
+}
+
+// keyFault explains why the API would not find an API key where a scheme expects it, or returns "".
+func (a *Security) keyFault(in, name string) string {
+	key := a.plugins.APIKey
+	if key == nil {
+		return missingPlugin(a.terms.APIKey)
+	}
+	if key.ReadsKeyFrom(in, name) {
+		return ""
+	}
+
+	if in == config.InQuery {
+		in = "query parameter"
+	}
+	return fmt.Sprintf("expects the key in the %s %s, but %s reads %s: make them match",
+		reader.Quoted(name), in, a.terms.APIKey, key.Sources())
+}
+
+func missingPlugin(name string) string {
+	return fmt.Sprintf("needs %s, which the API does not have", name)
+}
+
+// stringFields returns the string fields of a scheme's definition, after following its $ref.
+func (a *Security) stringFields(scheme source.Value) map[string]string {
+	fields := map[string]string{}
+	for _, m := range a.follow(scheme).Fields() {
+		if m.Kind() == source.KindString {
+			fields[m.Key] = m.Text()
 		}
 	}
-	if !isKey && a.plugins.JWT == nil || isKey && a.plugins.APIKey == nil {
-		return isKey, fmt.Sprintf("needs %s, which the API does not have", needs)
-	}
-	return isKey, ""
+	return fields
 }

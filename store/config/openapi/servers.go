@@ -24,6 +24,7 @@ func (d *Document) PublicURLs() (list []config.PublicURL) {
 			list = append(list, u)
 		}
 	}
+
 	if list == nil {
 		list = local
 	}
@@ -32,7 +33,8 @@ func (d *Document) PublicURLs() (list []config.PublicURL) {
 		if d.V3 {
 			owner = "servers"
 		}
-		d.Problems.Add(d.root.At, d.root.Path.Field(owner), "has no URL with a host to use as the public URL: pass the URL explicitly (--public-url, ?publicUrl=)")
+		d.Problems.Add(d.root.At, d.root.Path.Field(owner),
+			"has no URL with a host to use as the public URL: pass the URL explicitly (--public-url, ?publicUrl=)")
 	}
 	return list
 }
@@ -75,22 +77,31 @@ type spelledURL struct {
 // serverURLs returns the URLs in the servers field, or the URL formed by the schemes, host and basePath
 // fields.
 func (d *Document) serverURLs() (list []spelledURL) {
-	if d.V3 {
-		for _, server := range source.Find([]source.Value{d.root}, []string{"servers"}) {
-			if server.Kind() != source.KindArray {
-				continue
-			}
-			for _, item := range server.Items() {
-				for _, v := range source.Find([]source.Value{item}, []string{"url"}) {
-					if v.Kind() == source.KindString {
-						list = append(list, spelledURL{v, WithDefaults(item, v.Text(), true)})
-					}
+	if !d.V3 {
+		return d.swaggerURL()
+	}
+
+	for _, server := range d.root.Find([]string{"servers"}) {
+		if server.Kind() != source.KindArray {
+			continue
+		}
+		for _, item := range server.Items() {
+			for _, v := range item.Find([]string{"url"}) {
+				if v.Kind() == source.KindString {
+					list = append(list, spelledURL{v, WithDefaults(item, v.Text(), true)})
 				}
 			}
 		}
-		return list
 	}
-	host, path, scheme := source.Value{}, "", "https"
+	return list
+}
+
+// swaggerURL returns the URL of a Swagger 2.0 document's server, or nil if the document has no host.
+func (d *Document) swaggerURL() []spelledURL {
+	isHTTPS := func(v source.Value) bool { return v.Kind() == source.KindString && SchemeOf(v.Text()) == "https" }
+
+	var host source.Value
+	scheme, path := "https", ""
 	for _, m := range d.root.Fields() {
 		switch {
 		case m.Key == "host" && m.Kind() == source.KindString:
@@ -98,11 +109,12 @@ func (d *Document) serverURLs() (list []spelledURL) {
 		case m.Key == "basePath" && m.Kind() == source.KindString:
 			path = "/" + strings.TrimLeft(m.Text(), "/")
 		case m.Key == "schemes" && m.Kind() == source.KindArray:
-			if !slices.ContainsFunc(m.Items(), func(v source.Value) bool { return v.Kind() == source.KindString && SchemeOf(v.Text()) == "https" }) && len(m.Items()) > 0 {
+			if len(m.Items()) > 0 && !slices.ContainsFunc(m.Items(), isHTTPS) {
 				scheme = "http"
 			}
 		}
 	}
+
 	if host.Raw == "" {
 		return nil
 	}
@@ -117,6 +129,7 @@ func plainURL(s string) string {
 	if !ok {
 		return s
 	}
+
 	scheme = SchemeOf(strings.ToLower(strings.TrimSuffix(scheme, ":")))
 	if scheme == "" {
 		scheme = "https" // the scheme is relative to the page that hosts the document
@@ -131,8 +144,8 @@ func plainURL(s string) string {
 // WithDefaults substitutes default values for the variables in a server URL. Stored documents are read without
 // numeric defaults, so those are used only if the numbers argument is true.
 func WithDefaults(server source.Value, url string, numbers bool) string {
-	for _, variable := range source.Find([]source.Value{server}, []string{"variables"}, nil) {
-		for _, d := range source.Find([]source.Value{variable}, []string{"default"}) {
+	for _, variable := range server.Find([]string{"variables"}, nil) {
+		for _, d := range variable.Find([]string{"default"}) {
 			text := d.Raw
 			if d.Kind() == source.KindString {
 				text = d.Text()

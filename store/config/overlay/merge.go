@@ -49,20 +49,26 @@ func Plain(document File) *Document { return &Document{Text: document.Text, file
 
 // Merge applies files to a document in order. Each file is either a gateway file (see gateway.go) or an OpenAPI
 // Overlay (see overlay.go). Errors are of type Problems, and after an error nothing may be deployed.
-func Merge(document File, beside ...File) (*Document, error) {
+func Merge(document File, files ...File) (*Document, error) {
 	d := Plain(document)
-	if len(beside) == 0 {
+	if len(files) == 0 {
 		return d, nil
 	}
+
 	into, err := read(document)
 	if err != nil {
 		return nil, err
 	}
 	d.root = root(into)
-	if !d.root.isObject() || d.root.field("openapi") == nil && d.root.field("swagger") == nil {
-		return nil, d.Locate([]config.Problem{{Path: "$", Message: "has neither openapi nor swagger, so it is not an OpenAPI document: pass the document first, and this file with --with"}})
+	if d.root.field("openapi") == nil && d.root.field("swagger") == nil {
+		return nil, d.Locate([]config.Problem{{
+			Path: "$",
+			Message: "has neither openapi nor swagger, so it is not an OpenAPI document: pass the document first, " +
+				"and this file with --with",
+		}})
 	}
-	for _, f := range beside {
+
+	for _, f := range files {
 		from, err := read(f)
 		if err != nil {
 			return nil, notDocument(err)
@@ -74,6 +80,7 @@ func Merge(document File, beside ...File) (*Document, error) {
 	if into.YAML {
 		d.keepFormat()
 	}
+
 	var b strings.Builder
 	b.Grow(d.root.size())
 	d.root.write(&b)
@@ -86,7 +93,8 @@ func (d *Document) keepFormat() {
 	if ext := d.root.field(source.Extension); ext != nil && ext.isObject() && ext.field("format") == nil {
 		format := &node{key: "format", name: `"format"`, from: ext.from, at: ext.at, json: `"yaml"`}
 		ext.add(format)
-		ext.list, ext.index = append([]*node{format}, ext.list[:len(ext.list)-1]...), nil // move it to the front
+		ext.list = append([]*node{format}, ext.list[:len(ext.list)-1]...)
+		ext.index = nil // move it to the front
 	}
 }
 
@@ -156,7 +164,8 @@ func (ps Problems) Error() string {
 
 var (
 	lineInMessage = regexp.MustCompile(`\bline (\d+)`)
-	step          = regexp.MustCompile(`^(?:\.([A-Za-z0-9_]+…?)|\['((?:[^'\\]|\\.)*)'\]|\[(\d+)\])`)
+	// step matches the first step of a JSON path, and captures .name, ['quoted name'] or [index].
+	step = regexp.MustCompile(`^(?:\.([A-Za-z0-9_]+…?)|\['((?:[^'\\]|\\.)*)'\]|\[(\d+)\])`)
 )
 
 // Locate maps each problem in the merged document to the file and line that its value came from. A missing
@@ -179,6 +188,7 @@ func (d *Document) locate(p config.Problem) Problem {
 			d.root = root(&sourceFile{File: from, name: d.file.Name})
 		}
 	}
+
 	rest, isPath := strings.CutPrefix(p.Path, "$")
 	if !isPath { // the problem concerns the request, not the document
 		return Problem{Problem: p}
@@ -186,6 +196,7 @@ func (d *Document) locate(p config.Problem) Problem {
 	if d.entry != nil {
 		return d.entry.locate(p)
 	}
+
 	found := Problem{File: d.root.from.name, Problem: p}
 	if line := lineInMessage.FindStringSubmatch(p.Message); p.Path == "$" && line != nil {
 		found.Line, _ = strconv.Atoi(line[1]) // the pattern matches only digits
@@ -223,17 +234,19 @@ func (n *node) child(step []string) *node {
 		}
 		return n.parts()[i]
 	}
+
 	name := step[1] + strings.NewReplacer(`\'`, `'`, `\\`, `\`).Replace(step[2])
-	begin, cut := strings.CutSuffix(name, "…") // paths truncate long names
+	prefix, truncated := strings.CutSuffix(name, "…") // paths truncate long names
 	if found := n.field(name); found != nil || !n.isObject() {
 		return found
 	}
+
 	for _, m := range n.parts() {
 		key, ok := n.from.resolved[m.at]
 		if !ok {
 			key = m.key
 		}
-		if key == name || cut && strings.HasPrefix(key, begin) {
+		if key == name || (truncated && strings.HasPrefix(key, prefix)) {
 			return m
 		}
 	}

@@ -28,7 +28,10 @@ func Native(name string, parsed *source.File) *Document {
 // openAPI is that file.
 func (d *Document) Entry(section, name string, text []byte, openAPI *Inlined) *Document {
 	return &Document{Text: text, native: true, root: d.root, entry: &entry{
-		path: source.PathOf(section, name), node: d.root.field(section).field(name), openAPI: openAPI}}
+		path:    source.PathOf(section, name),
+		node:    d.root.field(section).field(name),
+		openAPI: openAPI,
+	}}
 }
 
 // ResolveKey records the value of a key with references, given the key's offset in the native file's JSON, so that
@@ -84,9 +87,11 @@ func (e *entry) locate(p config.Problem) Problem {
 		rest = rest[len(step.FindString(rest)):]
 	}
 	p.Path = e.path + rest // so that a problem with the whole document names its entry
+
 	at := e.node.descend(rest)
 	if e.openAPI != nil {
-		p.Message = strings.Replace(p.Message, native.NotInDocument, "is not in "+e.openAPI.root.from.name, 1) // the reader never sees file names
+		// The reader never sees file names.
+		p.Message = strings.Replace(p.Message, native.NotInDocument, "is not in "+e.openAPI.root.from.name, 1)
 		if inside, ok := strings.CutPrefix(rest, ".openapi"); ok && step.MatchString(inside) {
 			at = e.openAPI.root.descend(inside)
 		}

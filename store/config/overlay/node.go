@@ -38,6 +38,9 @@ func (n *node) isObject() bool { return n.json[0] == '{' }
 func (n *node) isArray() bool  { return n.json[0] == '[' }
 func (n *node) isNull() bool   { return n.json == "null" }
 
+// isContainer reports whether the value is an object or an array.
+func (n *node) isContainer() bool { return n.isObject() || n.isArray() }
+
 // text returns the decoded value of a string, or the JSON of any other value.
 func (n *node) text() string {
 	if n.json[0] != '"' {
@@ -66,7 +69,10 @@ func (n *node) depth() (levels int) {
 func (n *node) height() (levels int) {
 	var b strings.Builder
 	n.write(&b)
-	for text, i, depth := b.String(), 0, 0; i < len(text); i = nextToken(text, i) {
+	text := b.String()
+
+	depth := 0
+	for i := 0; i < len(text); i = nextToken(text, i) {
 		switch text[i] {
 		case '{', '[':
 			depth++
@@ -79,12 +85,21 @@ func (n *node) height() (levels int) {
 }
 
 func (n *node) open() {
-	if n.opened || !n.isObject() && !n.isArray() {
+	if n.opened || !n.isContainer() {
 		return
 	}
+
 	n.opened = true
 	for p := range source.Parts(n.json, n.valueAt) {
-		n.list = append(n.list, &node{key: p.Key, name: p.Name, from: n.from, at: p.At, json: p.JSON, valueAt: p.ValueAt, parent: n})
+		n.list = append(n.list, &node{
+			key:     p.Key,
+			name:    p.Name,
+			from:    n.from,
+			at:      p.At,
+			json:    p.JSON,
+			valueAt: p.ValueAt,
+			parent:  n,
+		})
 	}
 	n.from.opened += len(n.list)
 }
@@ -116,11 +131,13 @@ func (n *node) position(key string) int {
 	if !n.isObject() {
 		return -1
 	}
+
 	n.open()
 	key = canonical(key)
 	if len(n.list) < minIndexed {
 		return slices.IndexFunc(n.list, func(m *node) bool { return m.parent != nil && canonical(m.key) == key })
 	}
+
 	if n.index == nil {
 		n.index = make(map[string]int, len(n.list))
 		for i, m := range slices.Backward(n.list) {
@@ -165,7 +182,9 @@ func canonical(key string) string {
 // resize records that the value has changed, and by how many bytes it has grown.
 func (n *node) resize(bytes int) {
 	for ; n != nil; n = n.parent {
-		n.grown, n.changed, n.decoded = n.grown+bytes, true, nil
+		n.grown += bytes
+		n.changed = true
+		n.decoded = nil
 	}
 }
 
@@ -189,14 +208,18 @@ func (n *node) add(part *node) {
 	if n.index != nil {
 		n.index[canonical(part.key)] = len(n.list)
 	}
-	part.parent, n.list = n, append(n.list, part)
+	part.parent = n
+	n.list = append(n.list, part)
 }
 
 // put adds a field to an object, replacing any field with the same key.
 func (n *node) put(m *node) {
 	if i := n.position(m.key); i >= 0 {
 		old := n.list[i]
-		m.key, m.name, m.parent, old.parent = old.key, old.name, n, nil
+		m.key = old.key
+		m.name = old.name
+		m.parent = n
+		old.parent = nil
 		n.list[i] = m
 		n.resize(m.size() - old.size())
 	} else if n.isObject() {
@@ -216,14 +239,21 @@ func (n *node) remove(m *node) {
 // assign replaces one scalar with another.
 func (n *node) assign(scalar *node) {
 	n.parent.resize(scalar.size() - n.size())
-	n.from, n.at, n.json, n.valueAt, n.decoded = scalar.from, scalar.at, scalar.json, scalar.valueAt, nil
+	n.from = scalar.from
+	n.at = scalar.at
+	n.json = scalar.json
+	n.valueAt = scalar.valueAt
+	n.decoded = nil
 }
 
 // copy returns an independent value with the same key. Unchanged values are copied as text, in a single node.
 func (n *node) copy() *node {
 	c := &node{key: n.key, name: n.name, from: n.from, at: n.at, json: n.json, valueAt: n.valueAt}
 	if n.changed {
-		c.opened, c.changed, c.grown, c.list = true, true, n.grown, make([]*node, len(n.parts()))
+		c.opened = true
+		c.changed = true
+		c.grown = n.grown
+		c.list = make([]*node, len(n.parts()))
 		for i, part := range n.list {
 			c.list[i] = part.copy()
 			c.list[i].parent = c
@@ -249,6 +279,7 @@ func (n *node) write(b *strings.Builder) {
 		b.WriteString(n.json)
 		return
 	}
+
 	b.WriteByte(n.json[0])
 	for i, part := range n.parts() {
 		if i > 0 {

@@ -47,6 +47,7 @@ func (a *merger) overlay(f *node) {
 		a.fail(version, []string{"overlay"}, "must be 1.0, 1.1 or 1.2, not %s", version.json)
 		return
 	}
+
 	actions := f.field("actions")
 	for _, m := range f.parts() {
 		if actions == nil && spelling.Nearest(m.key, []string{"actions"}) != "" {
@@ -58,6 +59,7 @@ func (a *merger) overlay(f *node) {
 		a.fail(f, []string{"actions"}, "must be a list of actions")
 		return
 	}
+
 	o := &overlayMerger{merger: a, shared: f.pointer("#/components/actions")}
 	for i, action := range actions.parts() {
 		o.index = i
@@ -85,6 +87,7 @@ func (o *overlayMerger) action(action *node) {
 		o.invalidField(action, "target", "is missing: must be a JSONPath such as $.paths['/items'].get")
 		return
 	}
+
 	remove := fields["remove"] != nil && fields["remove"].json == "true"
 	update := fields["update"]
 	switch {
@@ -101,6 +104,7 @@ func (o *overlayMerger) action(action *node) {
 			return
 		}
 	}
+
 	query, found := o.find(target)
 	if query == nil {
 		return
@@ -109,14 +113,21 @@ func (o *overlayMerger) action(action *node) {
 		o.unmatched(target, query, !remove && addsToGateway(update))
 		return
 	}
+	o.apply(target, found, update, remove)
+}
+
+// apply updates or removes the values that an action's target has selected.
+func (o *overlayMerger) apply(target *node, found []*node, update *node, remove bool) {
 	height := 0
 	if !remove {
 		height = update.height()
 	}
+
 	for _, into := range slices.Backward(found) { // inner values before their parents
 		switch {
 		case into.depth()+height > config.MaxDepth+1: // the import checks the exact limit
-			o.invalidField(target, "target", "would nest %s too deeply: a document can have at most %d levels", o.document, config.MaxDepth)
+			o.invalidField(target, "target", "would nest %s too deeply: a document can have at most %d levels",
+				o.document, config.MaxDepth)
 			o.stopped = true
 			return
 		case !remove:
@@ -150,6 +161,7 @@ func (o *overlayMerger) fields(action *node) (map[string]*node, bool) {
 			}
 		}
 	}
+
 	for _, m := range action.parts() {
 		if !slices.Contains(actionFields, m.key) && !strings.HasPrefix(m.key, "x-") {
 			o.invalidField(m, m.key, "is unknown: an action has %s", list(actionFields))
@@ -167,6 +179,7 @@ func (o *overlayMerger) find(target *node) (*spec.PathQuery, []*node) {
 	if err == nil {
 		found, err = q.selectFrom(o.to)
 	}
+
 	if _, isLimit := errors.AsType[limitError](err); isLimit {
 		o.invalidField(target, target.key, "%v", err)
 		o.stopped = true
@@ -177,7 +190,8 @@ func (o *overlayMerger) find(target *node) (*spec.PathQuery, []*node) {
 		if name := hyphened.FindString(target.text()); name != "" {
 			hint = fmt.Sprintf("; write %s as ['%s']", name, name[1:])
 		}
-		o.invalidField(target, target.key, "is not a valid JSONPath (RFC 9535): %v%s", strings.TrimPrefix(err.Error(), "jsonpath: "), hint)
+		o.invalidField(target, target.key, "is not a valid JSONPath (RFC 9535): %v%s",
+			strings.TrimPrefix(err.Error(), "jsonpath: "), hint)
 		return nil, nil
 	}
 	return q.PathQuery, found
@@ -209,8 +223,9 @@ func (o *overlayMerger) appendItem(into, item *node) {
 func (o *overlayMerger) update(into, from *node, isTarget bool) {
 	switch {
 	case o.exceeded() || o.stopped:
-	case !into.opened && (into.isObject() || into.isArray()) && o.to.from.opened+countParts(into.json) > maxOpened:
-		o.invalidField(from, "update", "changes too much of %s: overlays can look at no more than %d different values", o.document, maxOpened)
+	case !into.opened && into.isContainer() && o.to.from.opened+countParts(into.json) > maxOpened:
+		o.invalidField(from, "update", "changes too much of %s: overlays can look at no more than %d different values",
+			o.document, maxOpened)
 		o.stopped = true
 	case into.isObject() && from.isObject():
 		for _, m := range from.parts() {
@@ -226,7 +241,7 @@ func (o *overlayMerger) update(into, from *node, isTarget bool) {
 		}
 	case into.isArray() && isTarget:
 		o.appendItem(into, from)
-	case into.isObject() || into.isArray() || from.isObject() || from.isArray():
+	case into.isContainer() || from.isContainer():
 		if from.isNull() && from.from.Empty(from.valueAt) { // a key without a value changes nothing
 			return
 		}
@@ -248,7 +263,7 @@ func kind(n *node) string {
 
 // addsToGateway reports whether an update contains plugins, security or servers.
 func addsToGateway(update *node) bool {
-	if update.isObject() || update.isArray() {
+	if update.isContainer() {
 		for _, part := range update.parts() {
 			if slices.Contains(operationFields, canonical(part.key)) || addsToGateway(part) {
 				return true
@@ -265,12 +280,14 @@ func (o *overlayMerger) unmatched(target *node, query *spec.PathQuery, isNeeded 
 	if query.Singular() == nil && !isNeeded {
 		return
 	}
+
 	names := []string{}
 	for _, segment := range query.Segments() {
 		if name, ok := segment.Selectors()[0].(spec.Name); ok && len(segment.Selectors()) == 1 && !segment.IsDescendant() {
 			names = append(names, string(name))
 		}
 	}
+
 	hint := ""
 	if len(names) > 1 && names[0] == "paths" {
 		method := ""
@@ -286,9 +303,9 @@ func (o *overlayMerger) unmatched(target *node, query *spec.PathQuery, isNeeded 
 
 // shorten truncates a JSONPath for use in a message.
 func shorten(text string) string {
-	const most = 200
-	if len(text) <= most {
+	const maxBytes = 200
+	if len(text) <= maxBytes {
 		return text
 	}
-	return strings.ToValidUTF8(text[:most], "") + "…"
+	return strings.ToValidUTF8(text[:maxBytes], "") + "…"
 }

@@ -2,12 +2,9 @@ package overlay
 
 import (
 	"fmt"
-	"regexp"
-	"regexp/syntax"
 	"strings"
 
 	"github.com/theory/jsonpath"
-	"github.com/theory/jsonpath/registry"
 	"github.com/theory/jsonpath/spec"
 )
 
@@ -61,10 +58,12 @@ type filter struct {
 }
 
 func (f *filter) add(q *query) {
-	f.queries, f.usesRoot = append(f.queries, q), f.usesRoot || !q.relative
+	f.queries = append(f.queries, q)
+	f.usesRoot = f.usesRoot || !q.relative
 	for _, nested := range q.filters {
 		f.usesRoot = f.usesRoot || nested.usesRoot
 	}
+
 	if !q.relative {
 		return
 	}
@@ -87,9 +86,11 @@ func parseQuery(text string) (*query, error) {
 	for i := 0; i < len(text); i = nextToken(text, i) {
 		depth += nesting(text[i])
 		if depth > maxQueryNesting {
-			return nil, limitError(fmt.Sprintf("is nested too deeply: a JSONPath can have at most %d levels of brackets and parentheses", maxQueryNesting))
+			return nil, limitError(fmt.Sprintf("is nested too deeply: a JSONPath can have at most %d levels of brackets and "+
+				"parentheses", maxQueryNesting))
 		}
 	}
+
 	if !strings.Contains(text, "match") && !strings.Contains(text, "search") {
 		return compile(standardParser, text)
 	}
@@ -101,14 +102,35 @@ func parseQuery(text string) (*query, error) {
 	return q, err
 }
 
-// compile parses a query and the queries in its filters. The library does not expose all of the nested queries,
-// so compile finds them in the text, where each question mark starts the next filter.
+// compile parses a query and the queries in its filters.
 func compile(parser *jsonpath.Parser, text string) (*query, error) {
 	path, err := parser.Parse(text)
 	if err != nil {
 		return nil, err
 	}
+	filters, err := findFilters(parser, text)
+	if err != nil {
+		return nil, err
+	}
+
 	q := &query{PathQuery: path.Query()}
+	if filters != nil {
+		q.filters = map[*spec.FilterSelector]*filter{}
+	}
+	for _, segment := range q.Segments() {
+		for _, selector := range segment.Selectors() {
+			if f, ok := selector.(*spec.FilterSelector); ok {
+				q.filters[f] = filters[0]
+				filters = filters[1:]
+			}
+		}
+	}
+	return q, nil
+}
+
+// findFilters describes a query's filters in order. The library does not expose all of their nested queries, so
+// findFilters looks for them in the text, where each question mark starts the next filter.
+func findFilters(parser *jsonpath.Parser, text string) ([]*filter, error) {
 	var filters []*filter
 	var previous byte
 	for i := 0; i < len(text); {
@@ -123,7 +145,8 @@ func compile(parser *jsonpath.Parser, text string) (*query, error) {
 			if err != nil {
 				return nil, err
 			}
-			inner.relative, inner.compared = c == '@', strings.IndexByte("=<>", previous) >= 0
+			inner.relative = c == '@'
+			inner.compared = strings.IndexByte("=<>", previous) >= 0
 			filters[len(filters)-1].add(inner)
 		case strings.HasPrefix(text[i:], "match(") || strings.HasPrefix(text[i:], "search("):
 			filters[len(filters)-1].steps += regexpSteps
@@ -132,22 +155,13 @@ func compile(parser *jsonpath.Parser, text string) (*query, error) {
 		default:
 			filters[len(filters)-1].steps += (end - i) / 64 // a long string
 		}
+
 		if text[i] > ' ' {
 			previous = text[i]
 		}
 		i = end
 	}
-	if filters != nil {
-		q.filters = map[*spec.FilterSelector]*filter{}
-	}
-	for _, segment := range q.Segments() {
-		for _, selector := range segment.Selectors() {
-			if f, ok := selector.(*spec.FilterSelector); ok {
-				q.filters[f], filters = filters[0], filters[1:]
-			}
-		}
-	}
-	return q, nil
+	return filters, nil
 }
 
 // nextToken returns the position after the string literal or the single byte at i.
@@ -201,11 +215,13 @@ func (q *query) selectFrom(root *node) ([]*node, error) {
 	if e.err != nil || len(found) < 2 {
 		return found, e.err
 	}
+
 	seen := make(map[*node]bool, len(found))
 	unique := found[:0]
 	for _, n := range found {
 		if !seen[n] {
-			seen[n], unique = true, append(unique, n)
+			seen[n] = true
+			unique = append(unique, n)
 		}
 	}
 	return unique, nil
@@ -215,14 +231,15 @@ func (q *query) selectFrom(root *node) ([]*node, error) {
 func (e *evaluation) spend(steps int) bool {
 	e.steps += steps
 	if e.steps+e.repeated > maxSteps && e.err == nil {
-		e.err = limitError(fmt.Sprintf("is too expensive: a JSONPath can take at most %d steps; use fewer wildcards, filters and .. segments", maxSteps))
+		e.err = limitError(fmt.Sprintf("is too expensive: a JSONPath can take at most %d steps; use fewer wildcards, "+
+			"filters and .. segments", maxSteps))
 	}
 	return e.err == nil
 }
 
 // open expands a value. It returns true if the value is an object or list and the evaluation may continue.
 func (e *evaluation) open(n *node) bool {
-	if !n.opened && (n.isObject() || n.isArray()) && e.err == nil && e.hold(countParts(n.json)) {
+	if !n.opened && n.isContainer() && e.err == nil && e.hold(countParts(n.json)) {
 		n.open()
 	}
 	return n.opened && e.err == nil
@@ -233,7 +250,8 @@ func (e *evaluation) open(n *node) bool {
 func (e *evaluation) hold(values int) bool {
 	e.opened += values
 	if e.opened > maxOpened && e.err == nil {
-		e.err = limitError(fmt.Sprintf("searches too much of the document: overlays can look at no more than %d different values", maxOpened))
+		e.err = limitError(fmt.Sprintf("searches too much of the document: overlays can look at no more than %d "+
+			"different values", maxOpened))
 	}
 	return e.err == nil
 }
@@ -276,6 +294,7 @@ func (e *evaluation) run(q *query, start *node) []*node {
 	if !q.relative {
 		start = e.root
 	}
+
 	segments := q.Segments()
 	if len(segments) == 0 {
 		return []*node{start}
@@ -299,16 +318,19 @@ func (e *evaluation) segment(found []*node, q *query, segment *spec.Segment, n *
 	if !e.spend(1) || !e.open(n) {
 		return found
 	}
+
 	for _, selector := range segment.Selectors() {
 		before := len(found)
 		found = e.selector(found, q, selector, n)
 		if len(found) > maxSelected && e.err == nil {
-			e.err = limitError(fmt.Sprintf("selects too much: a JSONPath can select at most %d values, counting duplicates; use fewer wildcards and .. segments", maxSelected))
+			e.err = limitError(fmt.Sprintf("selects too much: a JSONPath can select at most %d values, counting duplicates; "+
+				"use fewer wildcards and .. segments", maxSelected))
 		}
 		if !e.spend(1 + len(found) - before) {
 			return found
 		}
 	}
+
 	if segment.IsDescendant() {
 		for _, part := range n.parts() {
 			found = e.segment(found, q, segment, part)
@@ -324,8 +346,10 @@ func (e *evaluation) selector(found []*node, q *query, selector spec.Selector, n
 		if m := n.exactField(string(s)); m != nil {
 			found = append(found, m)
 		}
+
 	case spec.WildcardSelector:
 		found = append(found, n.parts()...)
+
 	case spec.Index:
 		items, i := n.items(), int(s)
 		if i < 0 {
@@ -334,6 +358,7 @@ func (e *evaluation) selector(found []*node, q *query, selector spec.Selector, n
 		if 0 <= i && i < len(items) {
 			found = append(found, items[i])
 		}
+
 	case spec.SliceSelector:
 		items := n.items()
 		lower, upper := s.Bounds(len(items))
@@ -343,6 +368,7 @@ func (e *evaluation) selector(found []*node, q *query, selector spec.Selector, n
 		for i := upper; s.Step() < 0 && lower < i; i += s.Step() {
 			found = append(found, items[i])
 		}
+
 	case *spec.FilterSelector:
 		for _, part := range n.parts() {
 			if e.test(s, q.filters[s], part) {
@@ -361,7 +387,7 @@ func (e *evaluation) test(selector *spec.FilterSelector, f *filter, n *node) boo
 	}
 	for _, inner := range f.queries {
 		for _, operand := range e.run(inner, n) {
-			if inner.compared || !operand.isObject() && !operand.isArray() { // the library reads all of it
+			if inner.compared || !operand.isContainer() { // the library reads all of it
 				e.spend(operand.size() / 16)
 			}
 		}
@@ -370,6 +396,7 @@ func (e *evaluation) test(selector *spec.FilterSelector, f *filter, n *node) boo
 	if !e.spend(0) {
 		return false
 	}
+
 	var current, root any
 	if f.usesRoot {
 		root = e.value(e.root)
@@ -393,121 +420,4 @@ func (e *evaluation) fields(n *node, names []string) (fields map[string]any) {
 		}
 	}
 	return fields
-}
-
-// The rest of this file replaces the library's match and search functions, which recompile their pattern for
-// every value and whose work cannot be counted against the budget.
-
-const (
-	maxPatternBytes = 16 << 10
-	// instructionSteps is the cost of compiling one instruction. It also bounds the memory of the cached patterns.
-	instructionSteps = 50
-	// lastFolded is the highest code point with a letter case. Package syntax visits each code point of a character
-	// class up to this one when it prints the class or makes it case-insensitive.
-	lastFolded = 0x1e943
-)
-
-// matcher evaluates the regular expressions of one JSONPath, and charges them to the current evaluation.
-type matcher struct {
-	*evaluation
-	patterns map[patternKey]pattern
-}
-
-type patternKey struct {
-	text     string
-	anchored bool
-}
-
-type pattern struct {
-	re           *regexp.Regexp // nil if the pattern is invalid, in which case it matches nothing (RFC 9535)
-	instructions int
-}
-
-// parser returns a parser whose queries use m.
-func (m *matcher) parser() *jsonpath.Parser {
-	functions := registry.New()
-	for _, name := range []string{"match", "search"} {
-		f := functions.Get(name) // Register does not replace standard functions
-		standard := *f
-		*f = *spec.Extension(name, spec.FuncLogical, standard.Validate, func(args []spec.PathValue) spec.PathValue {
-			return spec.Logical(m.matches(args[0], args[1], name == "match"))
-		})
-	}
-	return jsonpath.NewParser(jsonpath.WithRegistry(functions))
-}
-
-func stringArgument(arg spec.PathValue) (s string, ok bool) {
-	if v := spec.ValueFrom(arg); v != nil {
-		s, ok = v.Value().(string)
-	}
-	return s, ok
-}
-
-func (m *matcher) matches(value, expression spec.PathValue, anchored bool) bool {
-	subject, isString := stringArgument(value)
-	text, isPattern := stringArgument(expression)
-	if !isString || !isPattern || m.err != nil {
-		return false
-	}
-	key := patternKey{text, anchored}
-	p, known := m.patterns[key]
-	if !known {
-		p = m.compile(key)
-		m.patterns[key] = p
-	}
-	// At worst, every instruction runs for every byte.
-	return p.re != nil && m.spend(int(min(int64(p.instructions)*int64(len(subject))/16, maxSteps+1))) && p.re.MatchString(subject)
-}
-
-func (m *matcher) compile(key patternKey) pattern {
-	text := key.text
-	if len(text) > maxPatternBytes {
-		m.err = limitError(fmt.Sprintf("uses a regular expression that is too long: it can have at most %d KiB", maxPatternBytes>>10))
-		return pattern{}
-	}
-	steps := (10 + len(text)) * instructionSteps
-	if strings.Contains(strings.ReplaceAll(text, "(?:", ""), "(?") { // may ignore case
-		steps += (strings.Count(text, "-") + strings.Count(strings.ToLower(text), `\p`)) * (lastFolded / 4)
-	}
-	if !m.spend(steps) {
-		return pattern{}
-	}
-	if key.anchored {
-		text = `\A` + text + `\z`
-	}
-	tree, err := syntax.Parse(text, syntax.Perl|syntax.DotNL)
-	if err != nil {
-		return pattern{}
-	}
-	instructions, classSteps := prepare(tree)
-	if !m.spend(instructions*instructionSteps + classSteps) {
-		return pattern{}
-	}
-	re, _ := regexp.Compile(tree.String())
-	return pattern{re, instructions}
-}
-
-// prepare makes dots exclude line breaks, as RFC 9485 requires. It returns the approximate size of the compiled
-// expression, and the cost of its character classes.
-func prepare(re *syntax.Regexp) (instructions, classSteps int) {
-	if re.Op == syntax.OpAnyChar {
-		*re = syntax.Regexp{Op: syntax.OpCharClass, Rune: []rune{0, '\n' - 1, '\n' + 1, '\r' - 1, '\r' + 1, '\U0010ffff'}}
-	}
-	instructions = 1
-	switch re.Op {
-	case syntax.OpLiteral:
-		instructions = len(re.Rune)
-	case syntax.OpCharClass:
-		for i := 0; i < len(re.Rune); i += 2 {
-			classSteps += 10 + int(max(0, min(re.Rune[i+1], lastFolded)-re.Rune[i]))/4
-		}
-	}
-	for _, sub := range re.Sub {
-		n, steps := prepare(sub)
-		instructions, classSteps = instructions+n, min(classSteps+steps, maxSteps+1)
-	}
-	if re.Op == syntax.OpRepeat {
-		instructions *= max(1, re.Min, re.Max)
-	}
-	return instructions, classSteps
 }

@@ -16,6 +16,7 @@ import (
 func IsNative(raw []byte) bool {
 	text, _ := toUTF8(raw)
 	var keys topKeys
+
 	start := skipPreamble(text)
 	flow := bytes.HasPrefix(start, []byte("{"))
 	if flow {
@@ -25,16 +26,17 @@ func IsNative(raw []byte) bool {
 		}
 	} else {
 		keys.scanLines(text)
-		if keys.foreign {
+		if keys.foreignKey {
 			return false
 		}
 	}
+
 	// The scans miss keys that come from merge keys, and can be confused by YAML's flow style.
-	settled := !flow && keys.own && !bytes.Contains(text, []byte("<<"))
+	settled := !flow && keys.nativeKey && !bytes.Contains(text, []byte("<<"))
 	possible := bytes.Contains(text, []byte("apis")) || bytes.Contains(text, []byte("products"))
 	if !settled && possible && len(text) <= config.MaxDocumentBytes && !isTooDense(text) {
 		if documents, _, err := parseDocuments(text); err == nil && len(documents) > 0 {
-			keys.foreign = false
+			keys.foreignKey = false
 			keys.addMapping(documents[0].Content[0], map[*yaml.Node]bool{})
 		}
 	}
@@ -42,16 +44,16 @@ func IsNative(raw []byte) bool {
 }
 
 // topKeys records which of the keys that identify a format have been seen.
-type topKeys struct{ own, foreign bool }
+type topKeys struct{ nativeKey, foreignKey bool }
 
-func (k *topKeys) native() bool { return k.own && !k.foreign }
+func (k *topKeys) native() bool { return k.nativeKey && !k.foreignKey }
 
 func (k *topKeys) add(key []byte) {
 	switch string(key) {
 	case "apis", "products":
-		k.own = true
+		k.nativeKey = true
 	case "openapi", "swagger", "descriptors", "product":
-		k.foreign = true
+		k.foreignKey = true
 	}
 }
 
@@ -91,7 +93,7 @@ var blockKey = regexp.MustCompile(`^["']?([a-z]+)["']?[ \t]*(:|$)`)
 // scanLines adds the keys of block-style YAML that are indented no further than the lines before them.
 func (k *topKeys) scanLines(text []byte) {
 	top := len(text)
-	for len(text) > 0 && !k.foreign {
+	for len(text) > 0 && !k.foreignKey {
 		var line []byte
 		line, text = cutLine(text)
 		content := bytes.TrimLeftFunc(line, isAnySpace)
@@ -107,7 +109,7 @@ func (k *topKeys) scanLines(text []byte) {
 // scanBraces adds the top-level keys of JSON or flow-style YAML, which doesn't have to be valid.
 func (k *topKeys) scanBraces(text []byte) {
 	depth, start := 0, 0 // start is where the current top-level key or value begins
-	for i := 0; i < len(text) && !k.foreign; i++ {
+	for i := 0; i < len(text) && !k.foreignKey; i++ {
 		switch text[i] {
 		case '"':
 			if depth == 1 {
@@ -118,6 +120,7 @@ func (k *topKeys) scanBraces(text []byte) {
 					i++
 				}
 			}
+
 		case '{', '[':
 			depth++
 			if depth == 1 {
@@ -128,6 +131,7 @@ func (k *topKeys) scanBraces(text []byte) {
 			if depth == 0 {
 				return
 			}
+
 		case ',':
 			start = i + 1
 		case ':':
@@ -156,6 +160,7 @@ func (k *topKeys) addMapping(n *yaml.Node, seen map[*yaml.Node]bool) {
 		return
 	}
 	seen[n] = true
+
 	for i := 0; i < len(n.Content); i += 2 {
 		switch key, value := n.Content[i], n.Content[i+1]; {
 		case !isMerge(key):

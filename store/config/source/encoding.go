@@ -22,7 +22,8 @@ func decodeText(raw []byte) ([]byte, error) {
 	if err == nil && !utf8.Valid(text) {
 		at := firstInvalid(text)
 		line, column := position(text, at)
-		err = RootProblem("line %d, column %d is not valid UTF-8 (byte 0x%02x), so the file probably uses an encoding such as Latin-1; save it as UTF-8", line, column, text[at])
+		err = RootProblem("line %d, column %d is not valid UTF-8 (byte 0x%02x), "+
+			"so the file probably uses an encoding such as Latin-1; save it as UTF-8", line, column, text[at])
 	}
 	return text, err
 }
@@ -48,15 +49,20 @@ func toUTF8(raw []byte) (text []byte, err error) {
 // wideEncoding detects UTF-16 and UTF-32 as the YAML specification does: by the byte order mark, or by the zero
 // bytes of the first character, which is ASCII. The width is in bytes, and is 0 for other encodings.
 func wideEncoding(b []byte) (width int, order binary.ByteOrder) {
+	if len(b) < 4 {
+		return 0, nil
+	}
+
+	bigEndian := b[0] == 0 || bytes.HasPrefix(b, []byte{0xfe, 0xff})
+	littleEndian := b[1] == 0 || bytes.HasPrefix(b, []byte{0xff, 0xfe})
 	switch {
-	case len(b) < 4:
 	case b[0] == 0 && b[1] == 0:
 		return 4, binary.BigEndian
-	case b[2] == 0 && b[3] == 0 && (b[1] == 0 || b[0] == 0xff && b[1] == 0xfe):
+	case littleEndian && b[2] == 0 && b[3] == 0:
 		return 4, binary.LittleEndian
-	case b[0] == 0 || b[0] == 0xfe && b[1] == 0xff:
+	case bigEndian:
 		return 2, binary.BigEndian
-	case b[1] == 0 || b[0] == 0xff && b[1] == 0xfe:
+	case littleEndian:
 		return 2, binary.LittleEndian
 	}
 	return 0, nil
@@ -79,11 +85,14 @@ func fromWide(raw []byte, width int, order binary.ByteOrder) ([]byte, error) {
 				}
 			}
 		}
+
 		if !utf8.ValidRune(r) {
 			line, _ := position(text, len(text))
-			return text, RootProblem("the file looks like UTF-%d, but line %d is not valid in that encoding; save it as UTF-8", 8*width, line)
+			return text, RootProblem("the file looks like UTF-%d, but line %d is not valid in that encoding; save it as UTF-8",
+				8*width, line)
 		}
-		text, raw = utf8.AppendRune(text, r), raw[size:]
+		text = utf8.AppendRune(text, r)
+		raw = raw[size:]
 	}
 	return text, nil
 }
@@ -95,12 +104,15 @@ func checkCharacters(text []byte) error {
 	if at < 0 {
 		return nil
 	}
+
 	r, _ := utf8.DecodeRune(text[at:])
 	line, column := position(text, at)
 	if r == 0 {
-		return RootProblem("line %d, column %d has a NUL byte, so the file probably mixes encodings, such as UTF-8 and UTF-16; save it as UTF-8", line, column)
+		return RootProblem("line %d, column %d has a NUL byte, so the file probably mixes encodings, "+
+			"such as UTF-8 and UTF-16; save it as UTF-8", line, column)
 	}
-	return RootProblem(`line %d, column %d has the invisible control character %U; remove it, or write \u%04x inside double quotes`, line, column, r, r)
+	return RootProblem(`line %d, column %d has the invisible control character %U; remove it, `+
+		`or write \u%04x inside double quotes`, line, column, r, r)
 }
 
 func isControl(r rune) bool {

@@ -19,12 +19,14 @@ import (
 // Escapes in strings are normalized, so that a document has the same JSON after it is exported and read again.
 func ReadNative(raw []byte) (*File, error) {
 	if len(raw) > config.MaxDocumentBytes {
-		return nil, RootProblem("the file is too large: it has %d bytes, and the limit is %d MiB", len(raw), config.MaxDocumentBytes>>20)
+		return nil, RootProblem("the file is too large: it has %d bytes, and the limit is %d MiB",
+			len(raw), config.MaxDocumentBytes>>20)
 	}
 	raw, err := decodeText(raw)
 	if err != nil {
 		return nil, err
 	}
+
 	f := &File{raw: raw}
 	switch start := bytes.TrimLeft(raw, " \t\n"); {
 	case len(start) == 0:
@@ -39,6 +41,7 @@ func ReadNative(raw []byte) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var r Report
 	(&structureWalk{text: f.JSON, report: &r, native: f}).walk(0, 1, nil)
 	if problems := r.Problems(); problems != nil {
@@ -64,8 +67,10 @@ func (f *File) readNativeYAML() error {
 		return err
 	}
 	if isTooDense(f.raw) {
-		return RootProblem("the file is too large to read as YAML, with more than %d lines and values; split it, or write it in JSON", maxValues)
+		return RootProblem("the file is too large to read as YAML, with more than %d lines and values; split it, "+
+			"or write it in JSON", maxValues)
 	}
+
 	document, err := parseNative(f.raw)
 	if err != nil {
 		return err
@@ -73,7 +78,9 @@ func (f *File) readNativeYAML() error {
 	if _, err := (&expansion{sizes: map[*yaml.Node]treeSize{}}).measure(document); err != nil {
 		return err
 	}
-	f.YAML, f.lines = true, []lineMark{}
+
+	f.YAML = true
+	f.lines = []lineMark{}
 	y := yamlReader{lines: &f.lines, place: atTop}
 	if err := y.value(document, 0); err != nil {
 		return err
@@ -108,13 +115,15 @@ func parseNative(raw []byte) (*yaml.Node, error) {
 			}
 		}
 	}
+
 	switch {
 	case err != nil:
 		return nil, yamlSyntaxProblem(raw, decoder, err)
 	case len(documents) == 0:
 		return nil, errEmpty()
 	case len(documents) > 1:
-		return nil, RootProblem("line %d begins a second YAML document, but a file may have only one; merge them, or use separate files", documents[1].Line)
+		return nil, RootProblem("line %d begins a second YAML document, but a file may have only one; merge them, "+
+			"or use separate files", documents[1].Line)
 	}
 	return documents[0], nil
 }
@@ -177,11 +186,11 @@ func (p place) field(key string, nested bool) place {
 		return inAuth
 	case p == inAuth && key == "jwt", p == inJWT && key == "providers":
 		return inJWT
-	case nested && (p == inAPI && key == "openapi" || p == inJWT && key == "keys"):
+	case nested && p == inAPI && key == "openapi", nested && p == inJWT && key == "keys":
 		return inData
 	case nested && p == inResponse && key == "body":
 		return inBody
-	case !nested && (key == "title" || p == inResponse && key == "body"):
+	case !nested && key == "title", !nested && p == inResponse && key == "body":
 		return inProse
 	}
 	return inSetting
@@ -212,6 +221,7 @@ func (p place) scalar(n *yaml.Node) (string, error) {
 	if err := p.checkSpaces(n); err != nil {
 		return "", err
 	}
+
 	tagged := n.Style&yaml.TaggedStyle != 0
 	switch {
 	case p == inData || p == inBody:
@@ -232,11 +242,13 @@ func (p place) checkSpaces(n *yaml.Node) error {
 	if p == notNative || n.Style&quotedStyles != 0 {
 		return nil
 	}
+
 	free := p == inProse || p == inData || p == inBody
 	previous := ':'
 	for _, r := range n.Value {
 		if isOddSpace(r) && (!free || previous == ':' || previous == '-') {
-			return RootProblem("line %d has %s; replace it with an ordinary space, or quote the value if it belongs there", n.Line, describeSpace(r))
+			return RootProblem("line %d has %s; replace it with an ordinary space, or quote the value if it belongs there",
+				n.Line, describeSpace(r))
 		}
 		previous = r
 	}
@@ -265,14 +277,17 @@ func (e *expansion) measure(n *yaml.Node) (treeSize, error) {
 		}
 		e.aliased = treeSize{e.aliased.nodes + size.nodes, e.aliased.bytes + size.bytes}
 		if e.aliased.nodes > maxAliased || e.aliased.bytes > config.MaxDocumentBytes {
-			return size, RootProblem("line %d: the file is too large once its anchors are expanded; aliases may add at most %d values and %d MiB",
+			return size, RootProblem("line %d: the file is too large once its anchors are expanded; "+
+				"aliases may add at most %d values and %d MiB",
 				n.Line, maxAliased, config.MaxDocumentBytes>>20)
 		}
 		return size, nil
 	}
+
 	if err := checkNode(n); err != nil {
 		return treeSize{}, err
 	}
+
 	size := treeSize{1, len(n.Value)}
 	for _, child := range n.Content {
 		s, err := e.measure(child)
@@ -293,9 +308,11 @@ func checkNode(n *yaml.Node) error {
 		switch n.ShortTag() {
 		case "!!str", "!!int", "!!float", "!!bool", "!!null", "!!timestamp", "!!map", "!!seq", "!!merge":
 		default:
-			return RootProblem("line %d: YAML reads %s as a tag, and tags are not supported; quote the value", n.Line, Shorten(n.ShortTag(), MaxShown))
+			return RootProblem("line %d: YAML reads %s as a tag, and tags are not supported; quote the value",
+				n.Line, Shorten(n.ShortTag(), MaxShown))
 		}
 	}
+
 	merges := 0
 	for i := 0; n.Kind == yaml.MappingNode && i < len(n.Content); i += 2 {
 		key := n.Content[i]

@@ -33,6 +33,7 @@ func (p *Path) String() string {
 	for ; p != nil; p = p.Parent {
 		steps = append(steps, p)
 	}
+
 	var b strings.Builder
 	b.WriteByte('$')
 	for _, s := range slices.Backward(steps) {
@@ -94,7 +95,7 @@ func Shorten(s string, max int) string {
 
 func isIdentifier(s string) bool {
 	for i, c := range []byte(s) {
-		letter := c == '_' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
+		letter := c == '_' || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
 		if !letter && (i == 0 || c < '0' || c > '9') {
 			return false
 		}

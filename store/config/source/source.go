@@ -39,6 +39,7 @@ func Read(raw []byte) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s := &File{JSON: text, YAML: isYAML, raw: bytes.TrimPrefix(fromUTF16(raw), []byte("\ufeff"))}
 	var r Report
 	CheckStructure(text, &r)
@@ -53,6 +54,7 @@ func (s *File) Line(at int) int {
 	if s.YAML {
 		return s.mark(at).line
 	}
+
 	line := 1
 	inString := false
 	for i := 0; i < len(s.raw); i++ {
@@ -160,11 +162,13 @@ func (s *structureWalk) walk(pos, depth int, p *Path) int {
 	}
 	if depth > config.MaxDepth {
 		if !s.tooDeep {
-			s.report.Add(pos, p, fmt.Sprintf("is nested too deeply: at most %d levels of objects and arrays are allowed", config.MaxDepth))
+			s.report.Add(pos, p, fmt.Sprintf("is nested too deeply: at most %d levels of objects and arrays are allowed",
+				config.MaxDepth))
 		}
 		s.tooDeep = true
 		return skip(s.text, pos)
 	}
+
 	if c == '[' {
 		return s.walkArray(pos, depth, p)
 	}
@@ -187,9 +191,10 @@ func (s *structureWalk) walkArray(pos, depth int, p *Path) int {
 }
 
 func (s *structureWalk) walkObject(pos, depth int, p *Path) int {
-	var seen map[string]int // occurrences per key
+	var seen map[string]int // occurrences per key; not allocated for an object with a single key
 	first := ""
 	pos++
+
 	for n := 0; s.text[pos] != '}'; n++ {
 		if s.text[pos] == ',' {
 			pos++
@@ -198,6 +203,7 @@ func (s *structureWalk) walkObject(pos, depth int, p *Path) int {
 		pos = skipString(s.text, pos)
 		key := DecodeString(s.text[keyAt:pos])
 		at := p.Field(key)
+
 		switch n {
 		case 0:
 			first = key
@@ -209,9 +215,11 @@ func (s *structureWalk) walkObject(pos, depth int, p *Path) int {
 			if seen[key] == 2 && s.native != nil {
 				s.native.duplicate(s.report, keyAt, at)
 			} else if seen[key] == 2 {
-				s.report.Add(keyAt, at, fmt.Sprintf("the key %s appears more than once in this object: keep one", Shorten(s.text[keyAt:pos], MaxShown)))
+				s.report.Add(keyAt, at, fmt.Sprintf("the key %s appears more than once in this object: keep one",
+					Shorten(s.text[keyAt:pos], MaxShown)))
 			}
 		}
+
 		pos = s.walk(pos+1, depth+1, at)
 	}
 	return pos + 1

@@ -22,6 +22,7 @@ func jsonSyntaxProblem(text []byte) error {
 	if err := json.Unmarshal(text, new(json.RawMessage)); !errors.As(err, &syntax) {
 		return RootProblem("invalid JSON: %v", err)
 	}
+
 	at := max(0, int(syntax.Offset)-1)
 	line, column := position(text, at)
 	r, _ := utf8.DecodeRune(text[at:])
@@ -58,7 +59,8 @@ var yamlPrefix = regexp.MustCompile(`^yaml: (line \d+: )?`)
 
 func yamlSyntaxProblem(text []byte, decoder *yaml.Decoder, err error) error {
 	f := failure{lines: strings.Split(string(text), "\n"), problem: yamlPrefix.ReplaceAllString(err.Error(), "")}
-	f.at, f.context = decoderMark(decoder, "parser", "problem_mark"), decoderMark(decoder, "parser", "context_mark")
+	f.at = decoderMark(decoder, "parser", "problem_mark")
+	f.context = decoderMark(decoder, "parser", "context_mark")
 	if strings.HasPrefix(f.problem, "unknown anchor") {
 		f.at = decoderMark(decoder, "event", "start_mark")
 		f.context = f.at
@@ -66,6 +68,7 @@ func yamlSyntaxProblem(text []byte, decoder *yaml.Decoder, err error) error {
 	if strings.Contains(f.problem, "exceeded max depth") {
 		return tooDeep(f.at.line + 1)
 	}
+
 	line, hint := f.explain()
 	if hint != "" {
 		hint = "; " + hint
@@ -108,39 +111,44 @@ func (f *failure) split(m mark) (before, after string) {
 func (f *failure) explain() (line int, hint string) {
 	before, after := f.split(f.at)
 	_, construct := f.split(f.context)
-	has := func(s string) bool { return strings.Contains(f.problem, s) }
+	mentions := func(s string) bool { return strings.Contains(f.problem, s) }
 	if line, hint := f.invisibleCause(); hint != "" {
 		return line, hint
 	}
-	switch inBrackets := has("expected ',' or"); {
+
+	switch inBrackets := mentions("expected ',' or"); {
 	case strings.HasPrefix(after, "```"):
 		return f.at.line, "remove the lines with ```"
-	case has("incompatible YAML document"):
+	case mentions("incompatible YAML document"):
 		return f.at.line, "remove the %YAML line"
-	case has("unknown anchor"):
+	case mentions("unknown anchor"):
 		return f.at.line, "define the anchor above this line, or quote the value"
-	case has("alphabetic or numeric character"), has("cannot start any token"), has("tag"), has("comment or line break"):
+	case mentions("alphabetic or numeric character"), mentions("cannot start any token"),
+		mentions("tag"), mentions("comment or line break"):
 		return f.at.line, quoteStart(construct + after)
-	case has("unknown escape character"), has("hexdecimal number"):
+	case mentions("unknown escape character"), mentions("hexdecimal number"):
 		return f.at.line, "use single quotes around a value with backslashes"
-	case has("end of stream"), has("document indicator"):
+	case mentions("end of stream"), mentions("document indicator"):
 		return f.context.line, "the quote that opens on this line is never closed"
-	case has("could not find expected ':'"):
+	case mentions("could not find expected ':'"):
 		return f.context.line, "write key: value, with a space after the colon"
 	case inBrackets && after != "" && strings.ContainsAny(after[:1], "{[?"):
-		return f.at.line, fmt.Sprintf("YAML doesn't allow an unquoted %c inside brackets, so quote the value, or put it on its own line", after[0])
+		return f.at.line, fmt.Sprintf("YAML doesn't allow an unquoted %c inside brackets, so quote the value, "+
+			"or put it on its own line", after[0])
 	case inBrackets && f.at.line > f.context.line:
-		return f.context.line, fmt.Sprintf("close the bracket that opens on this line, or add the missing comma before line %d", f.at.line+1)
+		return f.context.line, fmt.Sprintf("close the bracket that opens on this line, or add the missing comma before line %d",
+			f.at.line+1)
 	case inBrackets:
 		return f.at.line, "quote the value, or put it on its own line"
-	case has("node content") && after == "":
+	case mentions("node content") && after == "":
 		return f.lastContent(f.at.line), "a bracket is never closed"
-	case has("node content"):
+	case mentions("node content"):
 		return f.at.line, "quote the value"
-	case has("mapping values are not allowed") && strings.Contains(before, ": "):
+	case mentions("mapping values are not allowed") && strings.Contains(before, ": "):
 		return f.at.line, "quote the value, because it contains a colon"
-	case has("mapping values are not allowed"):
-		if above := f.lastContent(f.at.line - 1); !strings.Contains(f.lines[above]+" ", ": ") && !strings.Contains(f.lines[above], "- ") {
+	case mentions("mapping values are not allowed"):
+		above := f.lastContent(f.at.line - 1)
+		if !strings.Contains(f.lines[above]+" ", ": ") && !strings.Contains(f.lines[above], "- ") {
 			return above, "write key: value, and put a space after the colon"
 		}
 		return f.at.line, "check the indentation"

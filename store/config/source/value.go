@@ -20,19 +20,23 @@ import (
 // ReadText validates a JSON or YAML document and returns it as compact JSON.
 func ReadText(raw []byte) (text string, isYAML bool, err error) {
 	if len(raw) > config.MaxDocumentBytes {
-		return "", false, RootProblem("the document has %d bytes, but the limit is %d (%d MiB)", len(raw), config.MaxDocumentBytes, config.MaxDocumentBytes>>20)
+		return "", false, RootProblem("the document has %d bytes, but the limit is %d (%d MiB)",
+			len(raw), config.MaxDocumentBytes, config.MaxDocumentBytes>>20)
 	}
+
 	raw = bytes.TrimPrefix(fromUTF16(raw), []byte("\ufeff"))
 	if len(bytes.TrimSpace(raw)) == 0 {
 		return "", false, RootProblem("the document is empty: must be %s", WantDocument)
 	}
 	if at := firstInvalid(raw); at >= 0 {
 		line, column := position(raw, at)
-		return "", false, RootProblem("not UTF-8 at line %d, column %d: byte 0x%02x; must be JSON or YAML in UTF-8", line, column, raw[at])
+		return "", false, RootProblem("not UTF-8 at line %d, column %d: byte 0x%02x; must be JSON or YAML in UTF-8",
+			line, column, raw[at])
 	}
 	if at := len(raw) - len(bytes.TrimLeft(raw, " \t\r\n")); isComment(raw, at) {
 		return "", false, commentProblem(raw, at)
 	}
+
 	isYAML = !LooksLikeJSON(raw)
 	if isYAML {
 		text, err = YAMLToJSON(raw)
@@ -54,6 +58,7 @@ func fromUTF16(raw []byte) []byte {
 	default:
 		return raw
 	}
+
 	units := make([]uint16, len(raw)/2)
 	for i := range units {
 		units[i] = order.Uint16(raw[2*i:])
@@ -86,26 +91,34 @@ func LooksLikeJSON(raw []byte) bool {
 func Compact(raw []byte) (string, error) {
 	var whole json.RawMessage
 	if err := json.Unmarshal(raw, &whole); err != nil {
-		at := len(raw)
-		if syntax, ok := err.(*json.SyntaxError); ok {
-			at = int(syntax.Offset) - 1
-		}
-		if isComment(raw, at) {
-			return "", commentProblem(raw, at)
-		}
-		line, column := position(raw, at)
-		hint := ""
-		if before := bytes.TrimRight(raw[:min(at, len(raw))], " \t\r\n"); at < len(raw) && (raw[at] == '}' || raw[at] == ']') && bytes.HasSuffix(before, []byte(",")) {
-			hint = " (remove the comma before it)"
-		}
-		return "", RootProblem("not JSON at line %d, column %d: %v%s; must be %s", line, column, err, hint, WantDocument)
+		return "", notJSON(raw, err)
 	}
+
 	var b bytes.Buffer
 	b.Grow(len(raw))
 	if err := json.Compact(&b, raw); err != nil { // unreachable, since it was just validated
 		return "", RootProblem("not JSON: %v", err)
 	}
 	return b.String(), nil
+}
+
+// notJSON explains a syntax error.
+func notJSON(raw []byte, err error) error {
+	at := len(raw)
+	if syntax, ok := err.(*json.SyntaxError); ok {
+		at = int(syntax.Offset) - 1
+	}
+	if isComment(raw, at) {
+		return commentProblem(raw, at)
+	}
+
+	hint := ""
+	isClosing := at < len(raw) && (raw[at] == '}' || raw[at] == ']')
+	if isClosing && bytes.HasSuffix(bytes.TrimRight(raw[:at], " \t\r\n"), []byte(",")) {
+		hint = " (remove the comma before it)"
+	}
+	line, column := position(raw, at)
+	return RootProblem("not JSON at line %d, column %d: %v%s; must be %s", line, column, err, hint, WantDocument)
 }
 
 // isComment reports whether a JavaScript comment starts at an offset.
@@ -115,7 +128,8 @@ func isComment(raw []byte, at int) bool {
 
 func commentProblem(raw []byte, at int) error {
 	line, column := position(raw, at)
-	return RootProblem("a comment begins at line %d, column %d, but JSON does not allow comments: remove it, or use YAML, where comments begin with #", line, column)
+	return RootProblem("a comment begins at line %d, column %d, but JSON does not allow comments: remove it, "+
+		"or use YAML, where comments begin with #", line, column)
 }
 
 // firstInvalid returns the offset of the first invalid UTF-8 byte, or -1.
@@ -234,6 +248,7 @@ func skip(s string, pos int) int {
 			}
 		}
 	}
+
 	for pos < len(s) && s[pos] != ',' && s[pos] != '}' && s[pos] != ']' {
 		pos++
 	}
@@ -277,6 +292,14 @@ func Quote(s string) string {
 type Edit struct {
 	From, To int
 	With     string
+}
+
+// Replace returns an edit that replaces a value with the given JSON.
+func Replace(v Value, json string) Edit { return Edit{From: v.At, To: v.At + len(v.Raw), With: json} }
+
+// Prepend returns an edit that inserts text right after an object's opening brace.
+func Prepend(object Value, text string) Edit {
+	return Edit{From: object.At + 1, To: object.At + 1, With: text}
 }
 
 // Apply returns text with the edits applied. They must not overlap.
@@ -343,11 +366,15 @@ func Find(from []Value, steps ...[]string) []Value {
 	return from
 }
 
+// Find is like the function of that name, starting at v.
+func (v Value) Find(steps ...[]string) []Value { return Find([]Value{v}, steps...) }
+
 // indentedSize predicts the output size of json.Indent, which deep nesting can make a hundred times larger than
 // the input.
 func indentedSize(text string) int {
 	size, depth := len(text)+1, 0
 	line := func() { size += 1 + 2*depth }
+
 	for pos := 0; pos < len(text); pos++ {
 		switch text[pos] {
 		case '"':

@@ -7,7 +7,6 @@ import (
 	"io"
 	"math/big"
 	"regexp"
-	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -15,8 +14,8 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// This file converts between YAML and JSON. Reading preserves key order and number formatting, expands anchors
-// and merge keys, and drops comments.
+// This file converts YAML to JSON. It preserves key order and number formatting, expands anchors and merge keys, and
+// drops comments.
 
 // YAMLToJSON converts a single YAML document to compact JSON.
 func YAMLToJSON(raw []byte) (string, error) { return (&yamlReader{}).read(raw) }
@@ -44,12 +43,14 @@ func (y *yamlReader) text(raw []byte, slash ...rune) (string, error) {
 	for _, mark := range slash {
 		unmarkSlashes(&document, mark)
 	}
+
 	switch err := decoder.Decode(&more); {
 	case err == nil:
 		return "", RootProblem("the file contains more than one document: a second one begins at line %d; keep one", more.Line)
 	case !errors.Is(err, io.EOF):
 		return "", notYAML(raw, err)
 	}
+
 	if err := y.value(&document, 0); err != nil {
 		return "", err
 	}
@@ -57,7 +58,8 @@ func (y *yamlReader) text(raw []byte, slash ...rune) (string, error) {
 }
 
 func notYAML(raw []byte, err error) error {
-	return RootProblem("not YAML: %s%s; must be %s", strings.TrimPrefix(err.Error(), "yaml: "), invisible(raw, err), WantDocument)
+	return RootProblem("not YAML: %s%s; must be %s",
+		strings.TrimPrefix(err.Error(), "yaml: "), invisible(raw, err), WantDocument)
 }
 
 // invisible returns a hint about easily overlooked characters, such as tabs, near the line of a YAML error.
@@ -65,6 +67,7 @@ func invisible(raw []byte, err error) string {
 	if bytes.HasPrefix(bytes.TrimSpace(raw), []byte("```")) {
 		return " (remove the lines with ```)"
 	}
+
 	at := 0
 	_, _ = fmt.Sscanf(err.Error(), "yaml: line %d:", &at)
 	n := 0
@@ -76,6 +79,7 @@ func invisible(raw []byte, err error) string {
 		if n > at+1 {
 			break
 		}
+
 		indent := line[:len(line)-len(bytes.TrimLeft(line, " \t"))]
 		switch {
 		case bytes.Contains(indent, []byte("\t")):
@@ -95,8 +99,8 @@ type yamlReader struct {
 	// steps counts visited nodes and merged fields. Anchors can expand a small input into a huge tree, or cause
 	// a lot of work without producing any output.
 	steps int
-	// own is the number of gateway extensions that enclose the current node.
-	own int
+	// extensions is the number of gateway extensions that enclose the current node.
+	extensions int
 	// lines, if not nil, collects the line of each key and value.
 	lines *[]lineMark
 	// place is the position of the current node, if the file is native.
@@ -106,7 +110,11 @@ type yamlReader struct {
 // mark records the source line of a key or value.
 func (y *yamlReader) mark(n *yaml.Node) {
 	if y.lines != nil {
-		*y.lines = append(*y.lines, lineMark{at: y.out.Len(), line: n.Line, empty: n.Kind == yaml.ScalarNode && n.Value == "" && n.Style == 0})
+		*y.lines = append(*y.lines, lineMark{
+			at:    y.out.Len(),
+			line:  n.Line,
+			empty: n.Kind == yaml.ScalarNode && n.Value == "" && n.Style == 0,
+		})
 	}
 }
 
@@ -117,9 +125,11 @@ func (y *yamlReader) check(n *yaml.Node, depth int) error {
 	case depth > config.MaxDepth+1 && y.place != notNative:
 		return tooDeep(n.Line)
 	case depth > config.MaxDepth+1:
-		return RootProblem("line %d is nested too deeply: at most %d levels of objects and arrays are allowed", n.Line, config.MaxDepth)
+		return RootProblem("line %d is nested too deeply: at most %d levels of objects and arrays are allowed",
+			n.Line, config.MaxDepth)
 	case y.steps > config.MaxDocumentBytes || y.out.Len() > config.MaxDocumentBytes:
-		return RootProblem("the document exceeds %d bytes of JSON once its anchors are expanded; the limit is %d", config.MaxDocumentBytes, config.MaxDocumentBytes)
+		return RootProblem("the document exceeds %d bytes of JSON once its anchors are expanded; the limit is %d",
+			config.MaxDocumentBytes, config.MaxDocumentBytes)
 	}
 	return nil
 }
@@ -129,6 +139,7 @@ func (y *yamlReader) value(n *yaml.Node, depth int) error {
 		return err
 	}
 	y.mark(n)
+
 	switch n.Kind {
 	case yaml.DocumentNode:
 		return y.value(n.Content[0], depth)
@@ -149,12 +160,13 @@ func (y *yamlReader) value(n *yaml.Node, depth int) error {
 		y.out.WriteByte(']')
 		return nil
 	}
+
 	if y.place != notNative {
 		text, err := y.place.scalar(n)
 		y.out.WriteString(text)
 		return err
 	}
-	y.out.WriteString(scalarJSON(n, y.own > 0))
+	y.out.WriteString(scalarJSON(n, y.extensions > 0))
 	return nil
 }
 
@@ -163,6 +175,7 @@ func (y *yamlReader) mapping(n *yaml.Node, depth int) error {
 	if err != nil {
 		return err
 	}
+
 	y.out.WriteByte('{')
 	outer := y.place
 	for i, pair := range pairs {
@@ -170,21 +183,23 @@ func (y *yamlReader) mapping(n *yaml.Node, depth int) error {
 			return err
 		}
 		y.place = outer.field(pair.key, isNested(pair.value))
+
 		if i > 0 {
 			y.out.WriteByte(',')
 		}
 		y.mark(pair.name)
 		y.out.WriteString(Quote(pair.key))
 		y.out.WriteByte(':')
-		own := pair.key == Extension || pair.key == ExtensionAlias
-		if own {
-			y.own++
+
+		isExtension := pair.key == Extension || pair.key == ExtensionAlias
+		if isExtension {
+			y.extensions++
 		}
 		if err := y.value(pair.value, depth+1); err != nil {
 			return err
 		}
-		if own {
-			y.own--
+		if isExtension {
+			y.extensions--
 		}
 	}
 	y.place = outer
@@ -202,6 +217,7 @@ func (y *yamlReader) pairs(n *yaml.Node, depth int) ([]yamlPair, error) {
 	if err := y.check(n, depth); err != nil {
 		return nil, err
 	}
+
 	var list []yamlPair
 	seen := map[string]bool{}
 	y.steps += len(n.Content)
@@ -214,6 +230,7 @@ func (y *yamlReader) pairs(n *yaml.Node, depth int) ([]yamlPair, error) {
 			seen[key] = true
 		}
 	}
+
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		if isMerge(n.Content[i]) {
 			merged, err := y.merged(n.Content[i+1], depth+1)
@@ -229,6 +246,7 @@ func (y *yamlReader) pairs(n *yaml.Node, depth int) ([]yamlPair, error) {
 			}
 			continue
 		}
+
 		key, err := yamlKey(n.Content[i])
 		if err != nil {
 			return nil, err
@@ -244,6 +262,7 @@ func (y *yamlReader) merged(n *yaml.Node, depth int) ([]yamlPair, error) {
 	if err := y.check(n, depth); err != nil {
 		return nil, err
 	}
+
 	switch n.Kind {
 	case yaml.AliasNode:
 		return y.merged(n.Alias, depth+1)
@@ -297,9 +316,8 @@ var (
 const maxBased = 64
 
 // scalarJSON converts a scalar to JSON. Dates become strings, and so do numbers that match yamlCode. The
-// exception is inside the gateway extension, where the own argument is true, because its fields expect real
-// numbers.
-func scalarJSON(n *yaml.Node, own bool) string {
+// exception is inside the gateway extension, because its fields expect real numbers.
+func scalarJSON(n *yaml.Node, inExtension bool) string {
 	tag := ""
 	if n.Style&yaml.TaggedStyle != 0 {
 		tag = n.ShortTag()
@@ -311,6 +329,7 @@ func scalarJSON(n *yaml.Node, own bool) string {
 	default:
 		return Quote(n.Value)
 	}
+
 	switch n.Value {
 	case "", "~", "null", "Null", "NULL":
 		return "null"
@@ -319,16 +338,17 @@ func scalarJSON(n *yaml.Node, own bool) string {
 	case "false", "False", "FALSE":
 		return "false"
 	}
+
 	if jsonNumber.MatchString(n.Value) {
 		return n.Value
 	}
-	if own || tag != "" || !yamlCode.MatchString(n.Value) {
+	if inExtension || tag != "" || !yamlCode.MatchString(n.Value) {
 		if number, ok := plainNumber(n.Value); ok {
 			return number
 		}
 	}
 	// YAML 1.2 treats digits with underscores as a string, but plugin fields accept them as numbers.
-	if own && strings.Contains(n.Value, "_") && (n.ShortTag() == "!!int" || n.ShortTag() == "!!float") {
+	if inExtension && strings.Contains(n.Value, "_") && (n.ShortTag() == "!!int" || n.ShortTag() == "!!float") {
 		if number, ok := plainNumber(strings.ReplaceAll(n.Value, "_", "")); ok {
 			return number
 		}
@@ -342,10 +362,12 @@ func plainNumber(text string) (json string, ok bool) {
 		n, ok := new(big.Int).SetString(text, 0)
 		return fmt.Sprint(n), ok
 	}
+
 	parts := yamlNumber.FindStringSubmatch(text)
 	if parts == nil {
 		return "", false
 	}
+
 	whole, fraction, _ := strings.Cut(parts[2], ".")
 	whole = strings.TrimLeft(whole, "0")
 	if whole == "" {
@@ -388,128 +410,4 @@ func unmarkSlashes(n *yaml.Node, mark rune) {
 	for _, in := range n.Content {
 		unmarkSlashes(in, mark)
 	}
-}
-
-// ToYAML converts compact JSON to YAML. If the result would exceed config.MaxDocumentBytes or would not parse
-// back to the same document, it returns indented JSON instead, which is also valid YAML.
-func ToYAML(text string) []byte {
-	text = respell(text)
-	var b bytes.Buffer
-	encoder := yaml.NewEncoder(&b)
-	encoder.SetIndent(2)
-	root, readBack := yamlNode(Value{Raw: text}), YAMLToJSON
-	if IsNative([]byte(text)) {
-		quoteInvisible(root)
-		text, readBack = escapeLikeQuote(text), nativeToJSON
-	}
-	err := encoder.Encode(root)
-	if err == nil {
-		err = encoder.Close()
-	}
-	if err == nil && b.Len() <= config.MaxDocumentBytes {
-		if again, err := readBack(b.Bytes()); err == nil && again == text {
-			return b.Bytes()
-		}
-	}
-	return Indent(text)
-}
-
-func nativeToJSON(raw []byte) (string, error) {
-	f, err := ReadNative(raw)
-	if err != nil {
-		return "", err
-	}
-	return f.JSON, nil
-}
-
-// quoteInvisible quotes the strings that ReadNative would reject without quotes.
-func quoteInvisible(n *yaml.Node) {
-	if strings.ContainsFunc(n.Value, func(r rune) bool { return isOddSpace(r) || r != '\n' && isControl(r) }) {
-		n.Style = yaml.DoubleQuotedStyle
-	}
-	for _, child := range n.Content {
-		quoteInvisible(child)
-	}
-}
-
-// respell normalizes the escapes in every string of a JSON text to match Quote.
-func respell(text string) string {
-	if !strings.Contains(text, `\`) {
-		return text
-	}
-	return escapeLikeQuote(text)
-}
-
-// unlikeQuote lists what a JSON string must contain for Quote to spell it differently.
-var unlikeQuote = []string{`\u`, `\/`, "\u2028", "\u2029"}
-
-// escapeLikeQuote is like respell, but also escapes the line separators in a string that has no other escapes.
-func escapeLikeQuote(text string) string {
-	differs := func(s string) bool {
-		return slices.ContainsFunc(unlikeQuote, func(part string) bool { return strings.Contains(s, part) })
-	}
-	if !differs(text) {
-		return text
-	}
-	var b strings.Builder
-	b.Grow(len(text))
-	for pos := 0; pos < len(text); {
-		if text[pos] != '"' {
-			b.WriteByte(text[pos])
-			pos++
-			continue
-		}
-		s := text[pos:skipString(text, pos)]
-		pos += len(s)
-		if differs(s) {
-			s = Quote(DecodeString(s))
-		}
-		b.WriteString(s)
-	}
-	return b.String()
-}
-
-func yamlNode(v Value) *yaml.Node {
-	switch v.Kind() {
-	case KindObject:
-		n := &yaml.Node{Kind: yaml.MappingNode}
-		for _, m := range v.Fields() {
-			n.Content = append(n.Content, yamlText(m.Key), yamlNode(m.Value))
-		}
-		if n.Content == nil {
-			n.Style = yaml.FlowStyle
-		}
-		return n
-	case KindArray:
-		n := &yaml.Node{Kind: yaml.SequenceNode}
-		for _, item := range v.Items() {
-			n.Content = append(n.Content, yamlNode(item))
-		}
-		if n.Content == nil {
-			n.Style = yaml.FlowStyle
-		}
-		return n
-	case KindString:
-		return yamlText(v.Text())
-	}
-	return &yaml.Node{Kind: yaml.ScalarNode, Value: v.Raw}
-}
-
-// elsewhere matches strings that YAML 1.1 parsers would read as another type.
-var elsewhere = regexp.MustCompile(`^(?i:y|yes|n|no|on|off)$|^[-+]?[0-9][0-9_]*(:[0-5]?[0-9])+`)
-
-// yamlText returns a string node, quoted if it could be mistaken for another type.
-func yamlText(s string) *yaml.Node {
-	n := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: s}
-	switch {
-	case elsewhere.MatchString(s):
-		n.Style = yaml.SingleQuotedStyle
-	case !strings.Contains(s, "\n"):
-	case strings.ContainsAny(s, "\r\t\u0085\u2028\u2029\ufeff") || strings.HasPrefix(s, " ") || strings.HasPrefix(s, "\n") ||
-		strings.Contains(s, " \n") || strings.TrimSpace(s) == "":
-		n.Style = yaml.DoubleQuotedStyle
-	default:
-		n.Style = yaml.LiteralStyle
-	}
-	return n
 }

@@ -28,9 +28,10 @@ type adviser struct {
 // advise warns about anything that will not work as the document describes.
 func (p *parser) advise(root source.Value, d *config.API) {
 	a := &adviser{parser: p, api: d}
+
 	var paths source.Value
 	for _, m := range root.Fields() {
-		a.extensionSlip(m)
+		a.misspelledExtension(m)
 		switch m.Key {
 		case "paths":
 			paths = m.Value
@@ -41,8 +42,10 @@ func (p *parser) advise(root source.Value, d *config.API) {
 			a.security(m.Value)
 		}
 	}
+
 	a.balance(root)
 	p.spec.Advise(p.operations)
+
 	if paths.Raw == "" {
 		return
 	}
@@ -53,9 +56,9 @@ func (p *parser) advise(root source.Value, d *config.API) {
 	}
 }
 
-// extensionSlip warns about a field that looks like a misspelling of the gateway extension, because plugins
+// misspelledExtension warns about a field that looks like a misspelling of the gateway extension, because plugins
 // under it would be ignored.
-func (a *adviser) extensionSlip(m source.Field) {
+func (a *adviser) misspelledExtension(m source.Field) {
 	lower := strings.ToLower(m.Key)
 	if !strings.HasPrefix(lower, "x-") || source.IsExtension(m.Key) || strings.HasPrefix(m.Key, kept) {
 		return
@@ -72,12 +75,13 @@ func (a *adviser) relative(servers source.Value) {
 		return
 	}
 	for _, server := range servers.Items()[:min(1, len(servers.Items()))] {
-		for _, v := range source.Find([]source.Value{server}, []string{"url"}) {
+		for _, v := range server.Find([]string{"url"}) {
 			if v.Kind() != source.KindString {
 				continue // possible in Swagger 2.0, which does not define servers
 			}
 			if s := v.Text(); s != "" && s[0] != '/' && s[0] != '{' && !strings.Contains(s, "://") {
-				a.Warn(v, "is relative to the document's own URL, which the import doesn't know, so it is read as the path /%s; start a path with / and a host with https://", strings.TrimLeft(s, "./"))
+				a.Warn(v, "is relative to the document's own URL, which the import doesn't know, "+
+					"so it is read as the path /%s; start a path with / and a host with https://", strings.TrimLeft(s, "./"))
 			}
 		}
 	}
@@ -85,10 +89,11 @@ func (a *adviser) relative(servers source.Value) {
 
 // security warns once about security requirements that the gateway does not enforce.
 func (a *adviser) security(v source.Value) {
-	d := &a.api.Plugins
-	if a.secured || a.access != nil || d.HMAC != nil || v.Kind() != source.KindArray || len(v.Items()) == 0 {
+	plugins := &a.api.Plugins
+	if a.secured || a.access != nil || plugins.HMAC != nil || v.Kind() != source.KindArray || len(v.Items()) == 0 {
 		return
 	}
+
 	scoped := false
 	for _, item := range v.Items() {
 		if item.Kind() != source.KindObject || item.Raw == "{}" {
@@ -100,32 +105,41 @@ func (a *adviser) security(v source.Value) {
 		}
 		scoped = scoped || checked
 	}
+
 	a.secured = true
 	if scoped {
-		a.Warn(v, `requires scopes, but the gateway only checks that the token is valid: add "security":"document" to %s`, source.Extension)
+		a.Warn(v, `requires scopes, but the gateway only checks that the token is valid: add "security":"document" to %s`,
+			source.Extension)
 		return
 	}
-	if d.APIKey != nil || d.JWT != nil {
+
+	if plugins.APIKey != nil || plugins.JWT != nil {
 		for _, m := range v.Items()[0].Fields() {
 			if _, fault := a.schemes.Scheme(m.Key); fault != "" {
-				a.Warn(v, "requires %s, which the gateway does not enforce, because this scheme %s", source.Shorten(m.Key, source.MaxShown), fault)
+				a.Warn(v, "requires %s, which the gateway does not enforce, because this scheme %s",
+					source.Shorten(m.Key, source.MaxShown), fault)
 				return
 			}
 		}
 	}
-	a.Warn(v, "requires %s, which the gateway does not enforce: check it in the backend, or add the %s, %s or %s plugin to the API",
+
+	a.Warn(v, "requires %s, which the gateway does not enforce: check it in the backend, or add the %s, "+
+		"%s or %s plugin to the API",
 		source.Shorten(v.Items()[0].Fields()[0].Key, source.MaxShown), config.PluginAPIKey, config.PluginJWT, config.PluginHMAC)
 }
 
 // public warns once about an endpoint that the document declares public but the API's plugins still protect.
 func (a *adviser) public(v source.Value) {
-	d := &a.api.Plugins
-	if a.open || a.access != nil || d.JWT == nil && d.APIKey == nil || v.Kind() != source.KindArray {
+	needsCredentials := a.api.Plugins.JWT != nil || a.api.Plugins.APIKey != nil
+	if a.open || a.access != nil || !needsCredentials || v.Kind() != source.KindArray {
 		return
 	}
-	if items := v.Items(); len(items) == 0 || slices.ContainsFunc(items, func(item source.Value) bool { return item.Raw == "{}" }) {
+
+	isEmpty := func(requirement source.Value) bool { return requirement.Raw == "{}" }
+	if requirements := v.Items(); len(requirements) == 0 || slices.ContainsFunc(requirements, isEmpty) {
 		a.open = true
-		a.Warn(v, `makes the route public, but the API's plugins still require credentials: add "security":"document" to %s`, source.Extension)
+		a.Warn(v, `makes the route public, but the API's plugins still require credentials: add "security":"document" to %s`,
+			source.Extension)
 	}
 }
 
@@ -139,7 +153,9 @@ func (a *adviser) checks(requirement source.Value) (checked, scopes bool) {
 		if _, fault := a.schemes.Scheme(m.Key); fault != "" {
 			return false, false
 		}
-		scopes = scopes || m.Kind() == source.KindArray && len(m.Items()) > 0
+		if m.Kind() == source.KindArray && len(m.Items()) > 0 {
+			scopes = true
+		}
 	}
 	return true, scopes
 }
@@ -151,6 +167,7 @@ func (a *adviser) balance(root source.Value) {
 	if proxy == nil || proxy.Balance != config.Hash || len(proxy.Servers()) > 1 {
 		return
 	}
+
 	_, host, _ := strings.Cut(proxy.Servers()[0].URL, "://")
 	host, _, _ = strings.Cut(host, "/")
 	if i := strings.LastIndexByte(host, ':'); i > strings.LastIndexByte(host, ']') {
@@ -159,8 +176,10 @@ func (a *adviser) balance(root source.Value) {
 	if _, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil || strings.EqualFold(host, "localhost") {
 		return
 	}
-	for _, v := range source.Find([]source.Value{root}, []string{source.Extension, source.ExtensionAlias}, []string{"plugins"}, []string{config.PluginHTTPProxy}, []string{"balance"}) {
-		a.Warn(v, "has only one target to choose from: if %s resolves to several addresses, requests with the same key can go to any of them; list the addresses as targets", host)
+
+	for _, v := range root.Find(extensionNames, []string{"plugins"}, []string{config.PluginHTTPProxy}, []string{"balance"}) {
+		a.Warn(v, "has only one target to choose from: if %s resolves to several addresses, "+
+			"requests with the same key can go to any of them; list the addresses as targets", host)
 	}
 }
 
@@ -184,7 +203,7 @@ func (a *adviser) operation(pattern, method string, operation source.Value) {
 			a.public(m.Value)
 			a.security(m.Value)
 		default:
-			a.extensionSlip(m)
+			a.misspelledExtension(m)
 		}
 	}
 }
@@ -195,12 +214,16 @@ func (a *adviser) otherServers(v source.Value, pattern, method string) {
 	if v.Raw == a.servers || v.Raw == "[]" {
 		return
 	}
+
 	all := a.api.Endpoints // sorted by pattern, then method
-	i, _ := slices.BinarySearchFunc(all, pattern, func(e config.Endpoint, p string) int { return strings.Compare(e.Pattern, p) })
+	i, _ := slices.BinarySearchFunc(all, pattern,
+		func(e config.Endpoint, p string) int { return strings.Compare(e.Pattern, p) })
 	for ; i < len(all) && all[i].Pattern == pattern; i++ {
 		if e := &all[i]; (method == "" || e.Method == method) && e.Plugins.HTTPProxy == nil {
-			a.Warn(v, "is ignored: requests go to the API's backend, %s; to use a different one, add an %s plugin to the operation, or pass --backend '%s=URL' (?endpointServer=)",
-				source.Shorten(a.api.Plugins.HTTPProxy.Servers()[0].URL, source.MaxShown), config.PluginHTTPProxy, source.Shorten(e.ID(), source.MaxShown))
+			a.Warn(v, "is ignored: requests go to the API's backend, %s; to use a different one, "+
+				"add an %s plugin to the operation, or pass --backend '%s=URL' (?endpointServer=)",
+				source.Shorten(a.api.Plugins.HTTPProxy.Servers()[0].URL, source.MaxShown), config.PluginHTTPProxy,
+				source.Shorten(e.ID(), source.MaxShown))
 			return
 		}
 	}
@@ -212,7 +235,8 @@ func PublicNotes(d *config.API) (notes []config.Problem) {
 	for _, u := range d.PublicURLs {
 		if u.Path == "" {
 			notes = append(notes, config.Problem{Path: extensionPath.Field(fieldPublicURLs).String(),
-				Message: fmt.Sprintf("%s has no path, so this API gets every request to that host unless a public URL with a path matches; other APIs cannot be reached at /NAME there", u)})
+				Message: fmt.Sprintf("%s has no path, so this API gets every request to that host unless a public URL with a "+
+					"path matches; other APIs cannot be reached at /NAME there", u)})
 		}
 	}
 	return notes

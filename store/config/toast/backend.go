@@ -14,21 +14,22 @@ import (
 // documentBackend reads the backend from the document, where endpointServer takes precedence over HTTP_PROXY.
 // The base path b is appended to endpointServer, unless that path is the API's key. A missing backend is
 // reported at the location of the into argument.
-func (p *parser) documentBackend(into source.Value, ext *object, b base, isProxy bool, d *config.APIPlugins) {
+func (p *parser) documentBackend(into source.Value, ext *object, b base, hasProxy bool, d *config.APIPlugins) {
 	prefix := b.path
-	if isProxy || prefix == "/"+p.apiName {
+	if hasProxy || prefix == "/"+p.apiName {
 		prefix = "" // with HTTP_PROXY, the URL is already complete
 	}
-	v, present := source.Value{}, false
-	if ext != nil {
-		v, present = ext.take(fieldEndpointServer)
-	}
+
+	v, present := ext.take(fieldEndpointServer)
 	if !present {
-		if !isProxy {
-			p.Problems.Add(into.At, httpProxyPath, `is missing: every API needs a backend, such as {"url":"http://10.0.0.5:8080"}; or pass its URL with the document (--backend, ?endpointServer=)`)
+		if !hasProxy {
+			p.Problems.Add(into.At, httpProxyPath,
+				`is missing: every API needs a backend, such as {"url":"http://10.0.0.5:8080"}; `+
+					`or pass its URL with the document (--backend, ?endpointServer=)`)
 		}
 		return
 	}
+
 	server, ok := p.Text(v, wantServer)
 	if !ok {
 		return
@@ -38,7 +39,8 @@ func (p *parser) documentBackend(into source.Value, ext *object, b base, isProxy
 	if fault := p.TargetFault(server, false); fault != "" {
 		p.Fail(v, "%s %s", reader.ShowURL(server), fault)
 	}
-	if !isProxy {
+
+	if !hasProxy {
 		d.HTTPProxy = &config.HTTPProxy{}
 	}
 	if d.HTTPProxy != nil {
@@ -70,33 +72,35 @@ func (p *parser) checkGiven(o *object, given, prefix string, b base) {
 // is the document's HTTP_PROXY, or the zero value.
 func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *config.APIPlugins) {
 	declared := ""
-	if ext != nil {
-		if v, ok := ext.take(fieldEndpointServer); ok {
-			declared, _ = p.Text(v, wantServer)
-		}
+	if v, ok := ext.take(fieldEndpointServer); ok {
+		declared, _ = p.Text(v, wantServer)
 	}
-	isProxy := proxy.Raw != ""
+
+	hasProxy := proxy.Raw != ""
 	url := p.Opts.Backend
 	prefix := ""
-	if b.path != "" && p.addsPath(url, declared, b, isProxy, ext == nil || p.Opts.Beside, d.HTTPProxy) {
+	if b.path != "" && p.addsPath(url, declared, b, hasProxy, ext == nil || p.Opts.Beside, d.HTTPProxy) {
 		prefix = b.path
 	}
+
 	p.prefix = prefix
 	p.checkGiven(o, url, prefix, b)
 	url = joinURL(url, prefix)
+
 	if declared != "" || d.HTTPProxy == nil || d.HTTPProxy.URL != url {
 		p.set(fieldEndpointServer, source.Quote(url))
 	}
-	if !isProxy {
+	if !hasProxy {
 		p.addProxy(ext, url)
 		d.HTTPProxy = &config.HTTPProxy{}
 	}
 	if d.HTTPProxy == nil {
 		return // already reported
 	}
-	if isProxy {
-		for _, v := range source.Find([]source.Value{proxy}, []string{"url"}) {
-			p.Edits = append(p.Edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(url)})
+
+	if hasProxy {
+		for _, v := range proxy.Find([]string{"url"}) {
+			p.Edits = append(p.Edits, source.Replace(v, source.Quote(url)))
 		}
 	}
 	d.HTTPProxy.URL, d.HTTPProxy.Targets = url, nil
@@ -104,23 +108,24 @@ func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *
 
 // addsPath reports whether to append the base path to the supplied backend. We append it for a plain OpenAPI
 // document, because its server expects that path. We also append it if the document's previous import did.
-func (p *parser) addsPath(given, declared string, b base, isProxy, ordinary bool, own *config.HTTPProxy) bool {
+func (p *parser) addsPath(given, declared string, b base, hasProxy, isPlain bool, proxy *config.HTTPProxy) bool {
 	switch {
 	case p.public != nil:
 		return !hasPath(given)
 	case endsInPath(given, b.path): // already there
 		return false
-	case isProxy:
-		return own != nil && own.URL == declared && endsInPath(declared, b.path)
+	case hasProxy:
+		return proxy != nil && proxy.URL == declared && endsInPath(declared, b.path)
 	case b.path != "/"+p.apiName:
 		return true
-	case !ordinary:
+	case !isPlain:
 		return false // in a document written for the gateway, the path is just the key
 	}
 	if !p.isServedWithout(b.path) {
 		return true
 	}
-	p.Warn(b.Value, "this API's backend receives requests without %s, and will continue to; to include it, set the backend to %s (--backend, ?endpointServer=)", b.path, source.Shorten(joinURL(given, b.path), source.MaxShown))
+	p.Warn(b.Value, "this API's backend receives requests without %s, and will continue to; to include it, "+
+		"set the backend to %s (--backend, ?endpointServer=)", b.path, source.Shorten(joinURL(given, b.path), source.MaxShown))
 	return false
 }
 
@@ -131,26 +136,25 @@ func (p *parser) isServedWithout(path string) bool {
 	if text == "" {
 		return false
 	}
-	had, err := Parse([]byte(text), reader.Options{})
-	if err != nil || len(had.API.Plugins.HTTPProxy.Targets) > 0 {
+	previous, err := Parse([]byte(text), reader.Options{})
+	if err != nil || len(previous.API.Plugins.HTTPProxy.Targets) > 0 {
 		return false
 	}
-	q := &parser{}
-	o, ok := q.object(source.Value{Raw: text}, source.WantDocument)
-	return ok && q.version(o) && q.basePath(o).path == path && !endsInPath(had.API.Plugins.HTTPProxy.URL, path)
+
+	scratch := &parser{}
+	o, ok := scratch.object(source.Value{Raw: text}, source.WantDocument)
+	return ok && scratch.version(o) && scratch.basePath(o).path == path && !endsInPath(previous.API.Plugins.HTTPProxy.URL, path)
 }
 
 // addProxy adds an HTTP_PROXY to a document that lacks one.
 func (p *parser) addProxy(ext *object, url string) {
 	added := source.Quote(config.PluginHTTPProxy) + `:{"url":` + source.Quote(url) + `}`
-	if ext != nil {
-		if v, ok := ext.take("plugins"); ok {
-			if v.Kind() == source.KindObject && v.Raw != "{}" {
-				added += ","
-			}
-			p.Edits = append(p.Edits, source.Edit{From: v.At + 1, To: v.At + 1, With: added})
-			return
+	if v, ok := ext.take("plugins"); ok {
+		if v.Kind() == source.KindObject && v.Raw != "{}" {
+			added += ","
 		}
+		p.Edits = append(p.Edits, source.Prepend(v, added))
+		return
 	}
 	p.set("plugins", "{"+added+"}")
 }
@@ -173,21 +177,24 @@ func endsInPath(url, path string) bool {
 // readEndpointProxy reads an operation's HTTP_PROXY.
 func readEndpointProxy(o *object) *config.HTTPProxy {
 	p := o.p
+
 	p.Needs = max(p.Needs, 4)
 	base := p.proxy
 	if base == nil { // already reported
 		base = &config.HTTPProxy{}
 	}
-	own := readHTTPProxy(o, base)
+
+	proxy := readHTTPProxy(o, base)
 	url, named := p.endpointBackend(p.method)
 	switch {
 	case named:
 		p.replaceServers(o, url)
-		own.URL, own.Targets = url, nil
+		proxy.URL, proxy.Targets = url, nil
 	case p.Opts.Backend != "" && (o.has("url") || o.has("targets")):
-		p.Fail(o.in, "has its own backend, which the one passed with the document does not replace: pass one for this route too, as in --backend '%s=URL' (?endpointServer=)", p.method)
+		p.Fail(o.in, "has its own backend, which the one passed with the document does not replace: "+
+			"pass one for this route too, as in --backend '%s=URL' (?endpointServer=)", p.method)
 	}
-	return own
+	return proxy
 }
 
 // endpointBackend returns the backend that the import supplied for an endpoint, and marks it as used. It
@@ -200,11 +207,13 @@ func (p *parser) endpointBackend(endpoint string) (url string, ok bool) {
 		p.named = map[string]bool{}
 	}
 	p.named[endpoint] = true
+
 	if !endsInPath(url, p.prefix) && (p.public == nil || !hasPath(url)) {
 		url = joinURL(url, p.prefix)
 	}
 	if fault := p.TargetFault(url, false); fault != "" {
-		p.Problems.Add(0, nil, fmt.Sprintf("%s (passed with the document for %s) %s", reader.ShowURL(url), source.Shorten(endpoint, source.MaxShown), fault))
+		p.Problems.Add(0, nil, fmt.Sprintf("%s (passed with the document for %s) %s",
+			reader.ShowURL(url), source.Shorten(endpoint, source.MaxShown), fault))
 	}
 	return url, true
 }
@@ -226,23 +235,27 @@ func (p *parser) addField(in source.Value, field string) {
 	if in.Raw != "{}" {
 		field += ","
 	}
-	p.Edits = append(p.Edits, source.Edit{From: in.At + 1, To: in.At + 1, With: field})
+	p.Edits = append(p.Edits, source.Prepend(in, field))
 }
 
 // overrideEndpointBackend adds an HTTP_PROXY to an endpoint that lacks one, if the import supplied a backend
 // for it. The ext and plugins arguments are zero if the operation lacks those objects.
-func (p *parser) overrideEndpointBackend(operation source.Value, ext *object, plugins source.Value, e *config.EndpointPlugins) {
+func (p *parser) overrideEndpointBackend(
+	operation source.Value, ext *object, plugins source.Value, e *config.EndpointPlugins,
+) {
 	url, named := p.endpointBackend(p.method)
 	if !named {
 		return
 	}
+
 	p.Needs = max(p.Needs, 4)
-	own := config.HTTPProxy{}
+	proxy := config.HTTPProxy{}
 	if p.proxy != nil {
-		own = *p.proxy
+		proxy = *p.proxy
 	}
-	own.URL, own.Targets = url, nil
-	e.HTTPProxy = &own
+	proxy.URL, proxy.Targets = url, nil
+	e.HTTPProxy = &proxy
+
 	field := source.Quote(config.PluginHTTPProxy) + `:{"url":` + source.Quote(url) + `}`
 	switch {
 	case plugins.Raw != "" && plugins.Kind() == source.KindObject:
@@ -258,7 +271,9 @@ func (p *parser) overrideEndpointBackend(operation source.Value, ext *object, pl
 func (p *parser) unusedServers(root *object) {
 	for _, endpoint := range slices.Sorted(maps.Keys(p.Opts.OwnServers)) {
 		if !p.named[endpoint] {
-			p.Problems.Add(root.in.At, root.in.Path.Field("paths"), fmt.Sprintf("has no route %s, for which a backend was passed (--backend, ?endpointServer=): spell the method and path as the document does", source.Shorten(source.Quote(endpoint), source.MaxShown)))
+			p.Problems.Add(root.in.At, root.in.Path.Field("paths"),
+				fmt.Sprintf("has no route %s, for which a backend was passed (--backend, ?endpointServer=): "+
+					"spell the method and path as the document does", reader.Quoted(endpoint)))
 		}
 	}
 }
@@ -271,18 +286,21 @@ func (p *parser) withBase(text string) string {
 	if root.Kind() != source.KindObject || !p.isPublic(root) {
 		return text
 	}
-	q := &parser{} // discard problems, which the main pass reports
-	o, ok := q.object(root, source.WantDocument)
-	if !ok || !q.version(o) {
+
+	scratch := &parser{} // discard problems, which the main pass reports
+	o, ok := scratch.object(root, source.WantDocument)
+	if !ok || !scratch.version(o) {
 		return text
 	}
-	b := q.basePath(o)
+	b := scratch.basePath(o)
 	if b.path == "" {
 		return text
 	}
-	own := source.Find([]source.Value{root}, []string{source.Extension, source.ExtensionAlias})
-	servers := source.Find(own, []string{fieldEndpointServer})
-	if proxies := source.Find(own, []string{"plugins"}, []string{config.PluginHTTPProxy}); len(proxies) == 0 && p.Opts.Backend == "" {
+
+	extensions := root.Find(extensionNames)
+	servers := source.Find(extensions, []string{fieldEndpointServer})
+	hasProxy := len(source.Find(extensions, []string{"plugins"}, []string{config.PluginHTTPProxy})) > 0
+	if !hasProxy && p.Opts.Backend == "" {
 		for _, v := range servers {
 			if v.Kind() == source.KindString {
 				p.Opts.Backend = v.Text() // overrideBackend also adds the plugin
@@ -290,25 +308,32 @@ func (p *parser) withBase(text string) string {
 		}
 		servers = nil
 	}
-	operations := source.Find([]source.Value{root}, []string{"paths"}, nil, nil, []string{source.Extension, source.ExtensionAlias})
-	for _, proxy := range source.Find(append(own, operations...), []string{"plugins"}, []string{config.PluginHTTPProxy}) {
-		servers = append(servers, source.Find([]source.Value{proxy}, []string{"url"})...)
-		for _, targets := range source.Find([]source.Value{proxy}, []string{"targets"}) {
-			if targets.Kind() == source.KindArray {
-				servers = append(servers, source.Find(targets.Items(), []string{"url"})...)
-			}
-		}
-	}
+	operationExtensions := root.Find([]string{"paths"}, nil, nil, extensionNames)
+	servers = append(servers, proxyURLs(append(extensions, operationExtensions...))...)
+
 	var edits []source.Edit
 	for _, v := range servers {
 		if v.Kind() == source.KindString && strings.Contains(v.Text(), "://") && !hasPath(v.Text()) {
-			edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(joinURL(v.Text(), b.path))})
+			edits = append(edits, source.Replace(v, source.Quote(joinURL(v.Text(), b.path))))
 		}
 	}
 	if edits == nil {
 		return text
 	}
 	return string(source.Apply(text, edits))
+}
+
+// proxyURLs returns the backend URLs of the HTTP_PROXY plugins in the given extensions.
+func proxyURLs(extensions []source.Value) (urls []source.Value) {
+	for _, proxy := range source.Find(extensions, []string{"plugins"}, []string{config.PluginHTTPProxy}) {
+		urls = append(urls, proxy.Find([]string{"url"})...)
+		for _, targets := range proxy.Find([]string{"targets"}) {
+			if targets.Kind() == source.KindArray {
+				urls = append(urls, source.Find(targets.Items(), []string{"url"})...)
+			}
+		}
+	}
+	return urls
 }
 
 // hasPath reports whether a URL has a path.

@@ -39,13 +39,16 @@ func exported(stored []byte, secrets bool) (text string, ok bool) {
 // withoutFormat removes the format field. For a product, it removes the whole extension if the extension exists
 // only to hold that field.
 func withoutFormat(root source.Value) (edits []source.Edit) {
-	for _, ext := range source.Find([]source.Value{root}, []string{source.Extension}) {
+	for _, ext := range root.Find([]string{source.Extension}) {
 		if ext.Kind() != source.KindObject {
 			continue
 		}
+
 		list := ext.Fields()
 		all := root.Fields()
-		if last := len(all) - 1; isProduct(&object{list: all}) && len(list) == 1 && list[0].Key == fieldFormat && all[last].Key == source.Extension {
+		last := len(all) - 1
+		hasOnlyFormat := len(list) == 1 && list[0].Key == fieldFormat
+		if isProduct(&object{list: all}) && hasOnlyFormat && all[last].Key == source.Extension {
 			return []source.Edit{source.Cut(all, last)}
 		}
 		for i, m := range list {
@@ -75,12 +78,15 @@ func TitleOf(stored []byte) string {
 	if err != nil {
 		return ""
 	}
+
 	root := []source.Value{{Raw: text}}
-	titles := append(source.Find(root, []string{"info"}, []string{"title"}), source.Find(root, []string{source.Extension}, []string{fieldName})...)
+	titles := append(source.Find(root, []string{"info"}, []string{"title"}),
+		source.Find(root, []string{source.Extension}, []string{fieldName})...)
 	if o, ok := (&parser{}).object(root[0], ""); ok && isProduct(o) {
 		titles = source.Find(root, []string{"title", fieldProduct})
 		slices.SortFunc(titles, func(a, b source.Value) int { return strings.Compare(b.Path.Key, a.Path.Key) }) // prefer the title
 	}
+
 	for _, v := range titles {
 		if v.Kind() == source.KindString && strings.TrimSpace(v.Text()) != "" {
 			return v.Text()
@@ -102,6 +108,7 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 	if problems != nil {
 		return nil, problems
 	}
+
 	text, _, err := source.ReadText(stored)
 	if err != nil {
 		return nil, err
@@ -116,42 +123,48 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 		p.nameProduct(o, key, name)
 		return source.Apply(text, p.Edits), nil
 	}
-	ext, isExt := p.extension(o)
-	if !isExt {
-		ext = nil
+
+	if err := p.renameAPI(o, key, name); err != nil {
+		return nil, err
 	}
-	present := func(name string) bool {
-		if ext == nil {
-			return false
-		}
-		_, ok := ext.take(name)
-		return ok
-	}
+	return source.Apply(text, p.Edits), nil
+}
+
+// renameAPI schedules the edits that give an API a new key and name.
+func (p *parser) renameAPI(o *object, key, name string) error {
+	ext, _ := p.extension(o)
 	p.version(o)
 	b := p.basePath(o)
+
 	switch old := p.key(o, ext, b); {
 	case b.path == "/"+key && old != key:
-		return nil, config.Problems{{Path: "$.key", Message: fmt.Sprintf("is the document's own path, %s, which is prepended to backend paths but would be dropped with this name: choose another name", b.path)}}
+		return config.Problems{{
+			Path: "$.key",
+			Message: fmt.Sprintf("is the document's own path, %s, which is prepended to backend paths but would be dropped "+
+				"with this name: choose another name", b.path),
+		}}
 	case b.path == "/"+old && b.present:
 		// The base path is the API's key, so it must change too. Otherwise it would be prepended to the backend
 		// path.
-		p.Edits = append(p.Edits, source.Edit{From: b.At, To: b.At + len(b.Raw), With: source.Quote(withKey(b.Text(), old, key))})
-		if present(fieldKey) {
+		p.Edits = append(p.Edits, source.Replace(b.Value, source.Quote(withKey(b.Text(), old, key))))
+		if ext.has(fieldKey) {
 			p.set(fieldKey, source.Quote(key))
 		}
 	default:
 		p.set(fieldKey, source.Quote(key))
 	}
-	titles := source.Find([]source.Value{o.in}, []string{"info"}, []string{"title"})
-	if present(fieldName) || len(titles) == 0 {
+
+	titles := o.in.Find([]string{"info"}, []string{"title"})
+	if ext.has(fieldName) || len(titles) == 0 {
 		p.set(fieldName, source.Quote(name))
 	} else {
 		for _, v := range titles {
-			p.Edits = append(p.Edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(name)})
+			p.Edits = append(p.Edits, source.Replace(v, source.Quote(name)))
 		}
 	}
+
 	p.store(o, ext)
-	return source.Apply(text, p.Edits), nil
+	return nil
 }
 
 // withKey replaces the key at the end of a basePath or server URL. If the URL does not literally end in the old
@@ -180,11 +193,11 @@ var secretFields = []string{"secretKey", "clientCertificate.key"}
 // case.
 func IsSecret(owner, field string) bool {
 	return slices.ContainsFunc(secretFields, func(f string) bool {
-		in, name, isIn := strings.Cut(f, ".")
-		if !isIn {
+		parent, name, isNested := strings.Cut(f, ".")
+		if !isNested {
 			return strings.EqualFold(f, field)
 		}
-		return strings.EqualFold(in, owner) && strings.EqualFold(name, field)
+		return strings.EqualFold(parent, owner) && strings.EqualFold(name, field)
 	})
 }
 
@@ -192,15 +205,16 @@ func IsSecret(owner, field string) bool {
 func (o *object) secret(name string) string { return o.secretUpTo(name, reader.MaxSecretBytes) }
 
 // secretUpTo is like secret, with a custom size limit in bytes.
-func (o *object) secretUpTo(name string, most int) string {
+func (o *object) secretUpTo(name string, maxBytes int) string {
 	if !IsSecret(ownerOf(o.in.Path), name) {
-		panic(fmt.Sprintf("catalog: field %s is read as a secret but is missing from secretFields, so an export would reveal it", name))
+		panic(fmt.Sprintf("catalog: field %s is read as a secret but is missing from secretFields, so an export would reveal it",
+			name))
 	}
 	v, ok := o.need(name, "the secret, a non-empty string")
 	if !ok {
 		return ""
 	}
-	return o.p.Secret(v, most, o.p.keptSecret)
+	return o.p.Secret(v, maxBytes, o.p.keptSecret)
 }
 
 // ownerOf returns the last field name in a path, skipping array indexes.
@@ -245,15 +259,15 @@ func (p *parser) keptSecret(at *source.Path) (raw string, ok bool) {
 func redactions(root source.Value) []source.Edit {
 	var edits []source.Edit
 	for _, v := range secretsOf(root) {
-		edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(config.SecretPlaceholder)})
+		edits = append(edits, source.Replace(v, source.Quote(config.SecretPlaceholder)))
 	}
 	return edits
 }
 
 // secretsOf returns the secrets in a document's plugins.
 func secretsOf(root source.Value) (list []source.Value) {
-	roots := append(source.Find([]source.Value{root}, []string{"paths"}, nil, nil), root)
-	for _, plugins := range source.Find(roots, []string{source.Extension, source.ExtensionAlias}, []string{"plugins"}) {
+	roots := append(root.Find([]string{"paths"}, nil, nil), root)
+	for _, plugins := range source.Find(roots, extensionNames, []string{"plugins"}) {
 		list = append(list, secretsIn(plugins)...)
 	}
 	return list

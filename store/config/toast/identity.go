@@ -28,36 +28,51 @@ const beside = "or pass it with the document"
 
 var extensionPath = (*source.Path)(nil).Field(source.Extension)
 
+// extensionNames lists the names that the extension can have in an imported document.
+var extensionNames = []string{source.Extension, source.ExtensionAlias}
+
+// extensionField is a field to store in the extension.
+type extensionField struct {
+	name string
+	raw  string // JSON
+}
+
 // set schedules an extension field to be stored with the JSON value raw.
-func (p *parser) set(name, raw string) { p.sets = append(p.sets, [2]string{name, raw}) }
+func (p *parser) set(name, raw string) {
+	p.pendingFields = append(p.pendingFields, extensionField{name, raw})
+}
 
 // store turns the scheduled extension fields into edits. The ext argument is nil if the document has no
 // extension.
 func (p *parser) store(root, ext *object) {
 	added := ""
-	for _, s := range p.sets {
-		if ext != nil {
-			if v, ok := ext.take(s[0]); ok {
-				if v.Raw != s[1] {
-					p.Edits = append(p.Edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: s[1]})
-				}
-				continue
-			}
+	for _, field := range p.pendingFields {
+		v, exists := ext.take(field.name)
+		switch {
+		case !exists:
+			added += source.Quote(field.name) + ":" + field.raw + ","
+		case v.Raw != field.raw:
+			p.Edits = append(p.Edits, source.Replace(v, field.raw))
 		}
-		added += source.Quote(s[0]) + ":" + s[1] + ","
 	}
 	if added == "" {
 		return
 	}
+
 	if ext != nil {
 		if ext.in.Raw == "{}" {
 			added = strings.TrimSuffix(added, ",")
 		}
-		p.Edits = append(p.Edits, source.Edit{From: ext.in.At + 1, To: ext.in.At + 1, With: added})
+		p.Edits = append(p.Edits, source.Prepend(ext.in, added))
 		return
 	}
+
 	end := root.in.At + len(root.in.Raw) - 1
-	p.Edits = append(p.Edits, source.Edit{From: end, To: end, With: "," + source.Quote(source.Extension) + ":{" + strings.TrimSuffix(added, ",") + "}"})
+	p.Edits = append(p.Edits, source.Edit{
+		From: end,
+		To:   end,
+		With: "," + source.Quote(source.Extension) + ":{" + strings.TrimSuffix(added, ",") + "}",
+	})
 }
 
 // given reports a problem with a value from reader.Options.
@@ -79,6 +94,7 @@ func (p *parser) title(o *object, needed bool) (title string) {
 	if !ok {
 		return ""
 	}
+
 	v, ok = info.take("title")
 	if !ok && needed && !p.Opts.New {
 		info.missingField("title", wantName)
@@ -86,6 +102,7 @@ func (p *parser) title(o *object, needed bool) (title string) {
 	if !ok {
 		return ""
 	}
+
 	title, ok = p.Text(v, wantName)
 	if p.Opts.New && strings.TrimSpace(title) == "" {
 		return "" // nameByKey supplies a name
@@ -99,28 +116,27 @@ func (p *parser) title(o *object, needed bool) (title string) {
 // nameByKey names an untitled API after its key.
 func (p *parser) nameByKey(o *object, key string) {
 	p.set(fieldName, source.Quote(key))
-	p.Warnings.Add(o.in.At, o.in.Path.Field("info").Field("title"), fmt.Sprintf("is empty, so the API's name, %s, is used as its title; set a different one with --title (?name=)", key))
+	p.Warnings.Add(o.in.At, o.in.Path.Field("info").Field("title"),
+		fmt.Sprintf("is empty, so the API's name, %s, is used as its title; set a different one with --title (?name=)", key))
 }
 
 // names returns the API's name, and the title that a replacement document must have.
 func (p *parser) names(o, ext *object) (name, title string) {
-	var own source.Value
-	present := false
-	if ext != nil {
-		own, present = ext.take(fieldName)
-	}
+	field, present := ext.take(fieldName)
 	name = p.title(o, !present && p.Opts.Name == "")
 	if name != "" {
 		title = name
 	}
+
 	if present {
-		if s, ok := p.Text(own, wantName); ok {
+		if s, ok := p.Text(field, wantName); ok {
 			if fault := reader.NameFault(s); fault != "" {
-				p.Fail(own, "%s: must be %s", fault, wantName)
+				p.Fail(field, "%s: must be %s", fault, wantName)
 			}
 			name = s
 		}
 	}
+
 	if given := p.Opts.Name; given != "" && given != name {
 		if fault := reader.NameFault(given); fault != "" {
 			p.given(o, fieldName, "the title", fault+": must be "+wantName)
@@ -128,6 +144,7 @@ func (p *parser) names(o, ext *object) (name, title string) {
 		p.set(fieldName, source.Quote(given))
 		name = given
 	}
+
 	if title == "" {
 		title = name
 	}
@@ -137,18 +154,15 @@ func (p *parser) names(o, ext *object) (name, title string) {
 // key determines the API's key.
 func (p *parser) key(o, ext *object, b base) string {
 	key := strings.TrimPrefix(b.path, "/")
-	var own source.Value
-	present := false
-	if ext != nil {
-		own, present = ext.take(fieldKey)
-		if present {
-			s, ok := p.Text(own, reader.WantKey)
-			if fault := keyFault(s); ok && fault != "" {
-				p.Fail(own, "%s: must be %s", fault, reader.WantKey)
-			}
-			key = s
+	field, present := ext.take(fieldKey)
+	if present {
+		s, ok := p.Text(field, reader.WantKey)
+		if fault := keyFault(s); ok && fault != "" {
+			p.Fail(field, "%s: must be %s", fault, reader.WantKey)
 		}
+		key = s
 	}
+
 	given := p.Opts.Key
 	switch {
 	case given != "":
@@ -166,11 +180,13 @@ func (p *parser) key(o, ext *object, b base) string {
 		p.set(fieldKey, source.Quote(key))
 		return key
 	case !b.present:
-		p.Problems.Add(o.in.At, o.in.Path.Field(b.owner), fmt.Sprintf(`is missing: must be the API's name, such as "/my-api"; %s (--key, ?key=)`, beside))
+		p.Problems.Add(o.in.At, o.in.Path.Field(b.owner),
+			fmt.Sprintf(`is missing: must be the API's name, such as "/my-api"; %s (--key, ?key=)`, beside))
 		return ""
-	case b.Kind() != source.KindString || b.path == "" && !p.openapi && strings.Trim(b.Text(), "/") != "":
+	case b.Kind() != source.KindString, b.path == "" && !p.openapi && strings.Trim(b.Text(), "/") != "":
 		return "" // reported by basePath
 	}
+
 	if fault := keyFault(key); fault != "" && !p.missingDefault(b) {
 		p.Fail(b.Value, `%s; must be "/" followed by the API's name, %s; %s (--key, ?key=)`, fault, reader.WantKey, beside)
 	}
@@ -185,10 +201,8 @@ func (p *parser) schemes(o, ext *object) []string {
 	if !p.openapi {
 		v, present = o.take("schemes")
 	}
-	if ext != nil {
-		if own, ok := ext.take(fieldSchemes); ok {
-			v, present = own, true
-		}
+	if override, ok := ext.take(fieldSchemes); ok {
+		v, present = override, true
 	}
 	if present {
 		list = p.schemeList(v)
@@ -196,14 +210,17 @@ func (p *parser) schemes(o, ext *object) []string {
 	if p.Opts.Scheme == "" {
 		return list
 	}
+
 	given := strings.Split(p.Opts.Scheme, ",")
 	for i, s := range given {
 		given[i] = openapi.SchemeOf(strings.TrimSpace(s))
 		if given[i] == "" {
-			p.given(o, fieldSchemes, "the scheme", fmt.Sprintf("is %s: must be http, https, or both separated by a comma", source.Shorten(source.Quote(s), source.MaxShown)))
+			p.given(o, fieldSchemes, "the scheme",
+				fmt.Sprintf("is %s: must be http, https, or both separated by a comma", reader.Quoted(s)))
 			return list
 		}
 	}
+
 	slices.Sort(given)
 	given = slices.Compact(given)
 	if !slices.Equal(given, list) {
@@ -218,6 +235,7 @@ func (p *parser) schemeList(v source.Value) []string {
 		p.InvalidValue(v, want)
 		return nil
 	}
+
 	var list []string
 	for _, item := range v.Items() {
 		scheme := ""
@@ -229,6 +247,7 @@ func (p *parser) schemeList(v source.Value) []string {
 		}
 		list = append(list, scheme)
 	}
+
 	if list == nil {
 		return []string{"http", "https"}
 	}
@@ -248,12 +267,14 @@ func (p *parser) basePath(o *object) base {
 	if p.openapi {
 		return p.serverPath(o)
 	}
+
 	const want = `"/" followed by the API's name, such as "/my-api"`
 	b := base{owner: "basePath"}
 	b.Value, b.present = o.take("basePath")
 	if !b.present {
 		return b
 	}
+
 	s, ok := p.Text(b.Value, want)
 	switch {
 	case !ok:
@@ -280,6 +301,7 @@ func (p *parser) serverPath(o *object) base {
 	if len(items) == 0 {
 		return b
 	}
+
 	server, ok := p.object(items[0], `a server, such as {"url":"/my-api"}`)
 	if !ok {
 		return b
@@ -292,6 +314,7 @@ func (p *parser) serverPath(o *object) base {
 	if !ok {
 		return b
 	}
+
 	if original, ok := server.take(keptURL); ok {
 		p.Warn(b.Value, "%s begins with a placeholder for the backend, so only the path after it is used", reader.Show(original))
 	}
@@ -308,7 +331,8 @@ func (p *parser) missingDefault(b base) (ok bool) {
 		return false
 	}
 	if !p.isMissing {
-		p.Fail(b.Value, "has the variable {%s}, which has no default: add one, as in variables: {%s: {default: v1}}", source.Shorten(name, source.MaxShown), source.Shorten(name, source.MaxShown))
+		p.Fail(b.Value, "has the variable {%s}, which has no default: add one, as in variables: {%s: {default: v1}}",
+			source.Shorten(name, source.MaxShown), source.Shorten(name, source.MaxShown))
 	}
 	p.isMissing = true
 	return true

@@ -36,8 +36,8 @@ type normalizer struct {
 	p     *parser
 	refs  openapi.References
 	edits []source.Edit
-	added int // bytes added by inlining references
-	newer bool
+	added int  // bytes added by inlining references
+	newer bool // the document is OpenAPI 3.2
 }
 
 // normalize converts an imported document to its stored form.
@@ -46,6 +46,7 @@ func (p *parser) normalize(text string) string {
 	if root.Kind() != source.KindObject {
 		return text
 	}
+
 	a := normalizer{p: p, refs: openapi.References{Root: root}}
 	fields := root.Fields()
 	for _, m := range fields {
@@ -58,6 +59,7 @@ func (p *parser) normalize(text string) string {
 			a.server(m.Value)
 		}
 	}
+
 	for _, m := range fields {
 		if m.Key != "paths" || m.Kind() != source.KindObject {
 			continue
@@ -68,6 +70,7 @@ func (p *parser) normalize(text string) string {
 			}
 		}
 	}
+
 	if a.edits == nil {
 		return text
 	}
@@ -78,21 +81,21 @@ func (a *normalizer) version(m source.Field) {
 	version := strings.Trim(m.Raw, `"`)
 	a.newer = strings.HasPrefix(version+".", "3.2.")
 	if a.newer {
-		a.edits = append(a.edits, source.Edit{From: m.At, To: m.At + len(m.Raw), With: storedVersion + "," + source.Quote(keptVersion) + ":" + m.Raw})
+		a.edits = append(a.edits, source.Replace(m.Value, storedVersion+","+source.Quote(keptVersion)+":"+m.Raw))
 	}
 }
 
 // title converts the title to a string if YAML parsed it as another type, as happens with a year.
 func (a *normalizer) title(info source.Value) {
-	for _, v := range source.Find([]source.Value{info}, []string{"title"}) {
+	for _, v := range info.Find([]string{"title"}) {
 		switch v.Kind() {
 		case source.KindNumber, source.KindBoolean:
-			a.edits = append(a.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(v.Raw)})
+			a.edits = append(a.edits, source.Replace(v, source.Quote(v.Raw)))
 		case source.KindNull:
-			a.edits = append(a.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: `""`})
+			a.edits = append(a.edits, source.Replace(v, `""`))
 		case source.KindString: // YAML block scalars end with a newline
 			if s := v.Text(); strings.TrimSpace(s) != "" && s != strings.TrimRight(s, "\r\n") {
-				a.edits = append(a.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(strings.TrimRight(s, "\r\n"))})
+				a.edits = append(a.edits, source.Replace(v, source.Quote(strings.TrimRight(s, "\r\n"))))
 			}
 		}
 	}
@@ -111,7 +114,8 @@ func (a *normalizer) server(servers source.Value) {
 			continue
 		}
 		if found := placeholder.FindStringSubmatch(v.Text()); found != nil {
-			a.edits = append(a.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote("/"+strings.Trim(found[1], "/")) + "," + source.Quote(keptURL) + ":" + v.Raw})
+			path := "/" + strings.Trim(found[1], "/")
+			a.edits = append(a.edits, source.Replace(v, source.Quote(path)+","+source.Quote(keptURL)+":"+v.Raw))
 		}
 	}
 }
@@ -138,9 +142,10 @@ func (a *normalizer) reference(item source.Value, fields []source.Field) {
 	if a.added > config.MaxDocumentBytes {
 		return
 	}
+
 	list := []string{source.Quote(keptItem) + ":" + item.Raw}
 	seen := map[string]bool{}
-	own := 0 // number of fields in the item itself
+	ownFields := 0 // number of fields in the item itself
 	for hop := range openapi.MaxReferences {
 		next := source.Value{}
 		for _, m := range fields {
@@ -157,63 +162,83 @@ func (a *normalizer) reference(item source.Value, fields []source.Field) {
 			}
 		}
 		if hop == 0 {
-			own = len(list)
+			ownFields = len(list)
 		}
+
 		if next.Raw == "" || next.Kind() != source.KindObject {
 			break
 		}
 		a.added += len(next.Raw)
 		if a.added > config.MaxDocumentBytes {
-			a.p.Fail(item, "the document exceeds %d bytes once its $ref path items are expanded; the limit is %d", config.MaxDocumentBytes, config.MaxDocumentBytes)
+			a.p.Fail(item, "the document exceeds %d bytes once its $ref path items are expanded; the limit is %d",
+				config.MaxDocumentBytes, config.MaxDocumentBytes)
 			return
 		}
 		fields = next.Fields()
 	}
-	if len(list) > own {
-		a.edits = append(a.edits, source.Edit{From: item.At, To: item.At + len(item.Raw), With: "{" + strings.Join(list, ",") + "}"})
+
+	if len(list) > ownFields {
+		a.edits = append(a.edits, source.Replace(item, "{"+strings.Join(list, ",")+"}"))
 	}
 }
 
 // denormalize returns the edits that undo normalize for an export.
-func denormalize(root source.Value) (edits []source.Edit) {
+func denormalize(root source.Value) []source.Edit {
 	if !strings.Contains(root.Raw, `"`+kept) {
 		return nil
 	}
+	return slices.Concat(restoreVersion(root), restoreServers(root), restorePathItems(root))
+}
+
+func restoreVersion(root source.Value) (edits []source.Edit) {
 	fields := root.Fields()
 	for i, m := range fields {
 		if m.Key == keptVersion {
 			edits = append(edits, source.Cut(fields, i))
-			for _, v := range source.Find([]source.Value{root}, []string{"openapi"}) {
-				edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: m.Raw})
+			for _, v := range root.Find([]string{"openapi"}) {
+				edits = append(edits, source.Replace(v, m.Raw))
 			}
 		}
 	}
-	for _, servers := range source.Find([]source.Value{root}, []string{"servers"}) {
+	return edits
+}
+
+func restoreServers(root source.Value) (edits []source.Edit) {
+	for _, servers := range root.Find([]string{"servers"}) {
 		if servers.Kind() != source.KindArray {
 			continue
 		}
 		for _, server := range servers.Items() {
-			for _, original := range source.Find([]source.Value{server}, []string{keptURL}) {
+			for _, original := range server.Find([]string{keptURL}) {
 				fields := server.Fields()
-				edits = append(edits, source.Cut(fields, slices.IndexFunc(fields, func(m source.Field) bool { return m.Key == keptURL })))
-				for _, v := range source.Find([]source.Value{server}, []string{"url"}) {
-					edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: original.Raw})
+				i := slices.IndexFunc(fields, func(m source.Field) bool { return m.Key == keptURL })
+				edits = append(edits, source.Cut(fields, i))
+				for _, v := range server.Find([]string{"url"}) {
+					edits = append(edits, source.Replace(v, original.Raw))
 				}
 			}
 		}
 	}
-	for _, item := range source.Find([]source.Value{root}, []string{"paths"}, nil) {
+	return edits
+}
+
+func restorePathItems(root source.Value) (edits []source.Edit) {
+	for _, item := range root.Find([]string{"paths"}, nil) {
 		if item.Kind() != source.KindObject {
 			continue
 		}
 		fields := item.Fields()
 		if i := slices.IndexFunc(fields, func(m source.Field) bool { return m.Key == keptItem }); i >= 0 {
-			edits = append(edits, source.Edit{From: item.At, To: item.At + len(item.Raw), With: fields[i].Raw})
+			edits = append(edits, source.Replace(item, fields[i].Raw))
 			continue
 		}
 		for _, m := range fields {
 			if m.Key == keptQuery || m.Key == keptMethods {
-				edits = append(edits, source.Edit{From: m.KeyAt, To: m.KeyAt + len(m.RawKey), With: source.Quote(strings.TrimPrefix(m.Key, kept))})
+				edits = append(edits, source.Edit{
+					From: m.KeyAt,
+					To:   m.KeyAt + len(m.RawKey),
+					With: source.Quote(strings.TrimPrefix(m.Key, kept)),
+				})
 			}
 		}
 	}
@@ -228,7 +253,8 @@ func (p *parser) notServed(m source.Field) (ok bool) {
 	case keptQuery:
 		message = "the QUERY method is not served: such requests fail with HTTP 501 (error 50100)"
 	case keptMethods:
-		message = fmt.Sprintf("these methods are not served: such requests fail with HTTP 501 (error 50100); the gateway supports %s", methodNames)
+		message = fmt.Sprintf("these methods are not served: such requests fail with HTTP 501 (error 50100); "+
+			"the gateway supports %s", methodNames)
 	case keptItem:
 	default:
 		return false

@@ -16,27 +16,33 @@ type parser struct {
 	reader.Parser
 	yaml bool // the input was YAML
 	// spec and operations are set for an API. The openapi flag distinguishes OpenAPI 3 from Swagger 2.0.
-	spec       *openapi.Document
+	spec *openapi.Document
+
 	operations []openapi.Operation
 	openapi    bool
 	apiName    string
 	proxy      *config.HTTPProxy // API-level HTTP_PROXY; nil until it has been read
+
 	// prefix is the document's base path if that is appended to the backend URL. The named map marks the
 	// entries of reader.Options.OwnServers that have been used.
 	prefix string
 	named  map[string]bool
 	// isMissing is set once missingDefault has reported a variable.
 	isMissing bool
+
 	// access is nil unless the gateway enforces the document's security requirements. commonAccess applies to
 	// operations that have none; if it is nil too, the API's plugins decide.
 	access       *openapi.Security
 	commonAccess *config.Access
-	endpoint     string      // path pattern being read; "" at the API level
-	sets         [][2]string // extension fields to store, as name and JSON
+
+	endpoint      string           // path pattern being read; "" at the API level
+	pendingFields []extensionField // see parser.set
+
 	// kept holds the stored document's secrets by path. It is loaded lazily.
 	kept map[string]string
 	// before is the API's stored document. It is loaded lazily.
 	before *string
+
 	// method is the ID of the endpoint being read. The required and costs lists are checked after all plugins
 	// have been read.
 	method   string
@@ -64,8 +70,12 @@ func (p *parser) object(v source.Value, want string) (*object, bool) {
 	return &object{p: p, in: v, list: v.Fields()}, true
 }
 
-// take looks up a field and marks its name as known.
+// take looks up a field and marks its name as known. A nil object, such as a missing extension, has no fields.
 func (o *object) take(name string) (source.Value, bool) {
+	if o == nil {
+		return source.Value{}, false
+	}
+
 	if !slices.Contains(o.names, name) {
 		o.names = append(o.names, name)
 	}
@@ -90,9 +100,9 @@ func (o *object) contains(name string) bool {
 
 // requireLevel raises the document's required feature level if the field is present. Call it for every new
 // field or plugin, because older releases could not parse the document and would stop serving the API.
-func (o *object) requireLevel(rules uint32, name string) {
+func (o *object) requireLevel(level uint32, name string) {
 	if _, ok := o.take(name); ok {
-		o.p.Needs = max(o.p.Needs, rules)
+		o.p.Needs = max(o.p.Needs, level)
 	}
 }
 
@@ -117,13 +127,13 @@ func (o *object) done(owner string) {
 }
 
 // integer reads a required integer within the given bounds.
-func (o *object) integer(name string, least, most int64) int64 {
-	want := fmt.Sprintf("an integer from %d to %d", least, most)
+func (o *object) integer(name string, low, high int64) int64 {
+	want := fmt.Sprintf("an integer from %d to %d", low, high)
 	v, ok := o.need(name, want)
 	if !ok {
 		return 0
 	}
-	n, ok := reader.WholeNumber(v, least, most)
+	n, ok := reader.WholeNumber(v, low, high)
 	if !ok {
 		o.p.InvalidValue(v, want)
 	}
@@ -131,11 +141,11 @@ func (o *object) integer(name string, least, most int64) int64 {
 }
 
 // integerOrZero reads an optional integer from 0 to the given maximum. The default is 0.
-func (o *object) integerOrZero(name string, most int64) int64 {
+func (o *object) integerOrZero(name string, high int64) int64 {
 	if _, ok := o.take(name); !ok {
 		return 0
 	}
-	return o.integer(name, 0, most)
+	return o.integer(name, 0, high)
 }
 
 // boolean reads a boolean. A missing field yields false, and is reported as a problem if the needed argument is
@@ -171,13 +181,18 @@ func (o *object) array(name string, needed bool, want string) []source.Value {
 	return nil
 }
 
+// hasBadLength reports whether v is an array that is empty or has more than maxItems items.
+func hasBadLength(v source.Value, items []source.Value, maxItems int) bool {
+	return v.Kind() == source.KindArray && (len(items) == 0 || len(items) > maxItems)
+}
+
 // decimal reads a number within the given bounds. It returns nil if the field is missing.
-func (o *object) decimal(name string, least, most int64) *config.Decimal {
+func (o *object) decimal(name string, low, high int64) *config.Decimal {
 	v, ok := o.take(name)
 	if !ok {
 		return nil
 	}
-	return o.p.Decimal(v, least, most)
+	return o.p.Decimal(v, low, high)
 }
 
 // text reads a string. A missing optional field yields "".

@@ -1,7 +1,7 @@
 // Package toast reads and exports configuration in the TOAST format: Swagger 2.0 and OpenAPI 3 documents with
 // plugins in the x-toastcloud-apigw extension. It also reads product files and Envoy rate limit configurations.
 //
-// [Parse] validates a document and returns both the [config.Domain] that it describes and the JSON to store.
+// [Parse] validates a document and returns both the [config.API] that it describes and the JSON to store.
 // Every node parses the stored JSON again, so a new field or plugin must raise [reader.Document.Needs] to keep it away
 // from older releases. [Export] turns stored JSON back into a document for users.
 //
@@ -11,6 +11,7 @@ package toast
 import (
 	"cmp"
 	"regexp"
+	"slices"
 
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/openapi"
@@ -34,6 +35,7 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p := &parser{Parser: reader.Parser{Opts: opts}, yaml: isYAML}
 	d := &config.API{}
 	title := ""
@@ -44,6 +46,7 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 			ok = source.CheckStructure(text, &p.Problems)
 		}
 	}
+
 	if ok {
 		title = p.document(source.Value{Raw: text}, d)
 	}
@@ -53,9 +56,11 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	if opts.Advise && d.Limits == nil && d.Product == nil {
 		p.advise(source.Value{Raw: text}, d)
 	}
+
 	stored := source.Apply(text, p.Edits)
 	if len(stored) > config.MaxDocumentBytes {
-		return nil, source.RootProblem("the document has %d bytes including the values passed with it, such as its backend; the limit is %d", len(stored), config.MaxDocumentBytes)
+		return nil, source.RootProblem("the document has %d bytes including the values passed with it, "+
+			"such as its backend; the limit is %d", len(stored), config.MaxDocumentBytes)
 	}
 	if len(stored) > oldDocumentBytes || len(d.Endpoints) > oldEndpoints {
 		p.Needs = max(p.Needs, largerSince)
@@ -63,30 +68,40 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	return &reader.Document{JSON: stored, Title: title, API: d, Needs: p.Needs, Warnings: p.Warnings.Problems()}, nil
 }
 
+// document reads any kind of document into d, and returns its title.
 func (p *parser) document(root source.Value, d *config.API) (title string) {
 	o, ok := p.object(root, source.WantDocument+", which is an object")
-	if !ok || !isLimits(o) && !isProduct(o) && !p.version(o) {
+	if !ok {
 		return ""
 	}
-	ext, isExt := p.extension(o)
-	if !isExt {
-		ext = nil
+	isAPI := !isLimits(o) && !isProduct(o)
+	if isAPI && !p.version(o) {
+		return ""
 	}
-	if isLimits(o) {
+
+	ext, _ := p.extension(o)
+	switch {
+	case isAPI:
+		return p.api(o, ext, d)
+	case isLimits(o):
 		p.rateLimitConfig(o, ext, d)
-		return d.Name
-	}
-	if isProduct(o) {
+	default:
 		p.product(o, ext, d)
-		return d.Name
 	}
+	return d.Name
+}
+
+// api reads an OpenAPI document with its plugins, and returns its title.
+func (p *parser) api(o, ext *object, d *config.API) (title string) {
+	root := o.in
 	d.Name, title = p.names(o, ext)
 	b := p.basePath(o)
 	p.public = p.publicURLs(o, ext)
 	d.PublicURLs = p.public
 	d.Key = p.key(o, ext, b)
 	if p.Opts.New && config.IsLimitsKey(d.Key) {
-		p.Fail(root, "has the name %s, but names that begin with %s are reserved for the rate limit service", source.Quote(d.Key), config.LimitsPrefix)
+		p.Fail(root, "has the name %s, but names that begin with %s are reserved for the rate limit service",
+			source.Quote(d.Key), config.LimitsPrefix)
 	}
 	if d.Name == "" && p.Opts.New && p.Problems.Empty() {
 		p.nameByKey(o, d.Key)
@@ -94,6 +109,7 @@ func (p *parser) document(root source.Value, d *config.API) (title string) {
 	}
 	d.Schemes = p.schemes(o, ext)
 	p.apiName = d.Key
+
 	proxy := p.apiPlugins(o, ext, &d.Plugins, b)
 	if p.public != nil {
 		p.prefix = b.path
@@ -101,9 +117,11 @@ func (p *parser) document(root source.Value, d *config.API) (title string) {
 	p.readSecurity(o, ext, &d.Plugins)
 	p.format(ext)
 	p.store(o, ext)
+
 	p.paths(d)
 	d.Schemas = p.spec.Schemas()
 	p.unusedServers(o)
+
 	p.warnUnusedTLS(d, proxy)
 	p.checkQuotas(d)
 	if n := len(d.AllLimits()); n > config.MaxLimits {
@@ -114,7 +132,9 @@ func (p *parser) document(root source.Value, d *config.API) (title string) {
 
 // terms names the TOAST settings for package openapi.
 var terms = openapi.Terms{
-	Validate: config.PluginValidate, APIKey: "the " + config.PluginAPIKey + " plugin", JWT: "the " + config.PluginJWT + " plugin",
+	Validate:      config.PluginValidate,
+	APIKey:        "the " + config.PluginAPIKey + " plugin",
+	JWT:           "the " + config.PluginJWT + " plugin",
 	StopEnforcing: `remove "security" from ` + source.Extension,
 }
 
@@ -133,13 +153,11 @@ func keyFault(key string) string { return reader.KeyFault(key, "name") }
 
 // format validates the format field and records whether the document was written in YAML.
 func (p *parser) format(ext *object) {
-	if ext != nil {
-		if v, ok := ext.take(fieldFormat); ok && v.Raw != source.Quote(formatYAML) {
-			p.InvalidValue(v, source.Quote(formatYAML))
-		}
+	if v, ok := ext.take(fieldFormat); ok && v.Raw != source.Quote(formatYAML) {
+		p.InvalidValue(v, source.Quote(formatYAML))
 	}
 	if p.yaml { // put it first, as reimporting an export would
-		p.sets = append([][2]string{{fieldFormat, source.Quote(formatYAML)}}, p.sets...)
+		p.pendingFields = slices.Insert(p.pendingFields, 0, extensionField{fieldFormat, source.Quote(formatYAML)})
 	}
 }
 
@@ -155,6 +173,7 @@ func (p *parser) paths(d *config.API) {
 		}
 		return p.notServed(m)
 	}, source.Value.Fields)
+
 	for i := range p.operations {
 		op := &p.operations[i]
 		e := config.Endpoint{Method: op.Method, Pattern: op.Path}
@@ -168,6 +187,7 @@ func (p *parser) paths(d *config.API) {
 		}
 		d.Endpoints = append(d.Endpoints, e)
 	}
+
 	if p.Opts.Endpoints != nil && p.Problems.Empty() {
 		for i, hint := range p.Opts.Endpoints(d.Endpoints) {
 			if hint != "" {
@@ -180,7 +200,8 @@ func (p *parser) paths(d *config.API) {
 
 // misplaced reports plugins in a location where they would have no effect.
 func (p *parser) misplaced(v source.Value) {
-	p.Fail(v, "has no effect here: put a route's plugins in its operation (get, post, …), and the API's at the top of the document")
+	p.Fail(v, "has no effect here: put a route's plugins in its operation (get, post, …), "+
+		"and the API's at the top of the document")
 }
 
 // documentMarker recognizes a document by its top-level fields when the text cannot be parsed.

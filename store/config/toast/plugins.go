@@ -80,21 +80,28 @@ func (p *parser) extension(o *object) (ext *object, ok bool) {
 	if found == nil {
 		return nil, false
 	}
+
 	if canonical := source.Quote(source.Extension); found.RawKey != canonical {
 		p.Edits = append(p.Edits, source.Edit{From: found.KeyAt, To: found.KeyAt + len(found.RawKey), With: canonical})
 	}
 	return p.object(found.Value, `an object such as {"plugins":{}}`)
 }
 
+// topLevelFields lists the fields other than plugins that the extension can have at the top of a document.
+var topLevelFields = []string{
+	fieldKey, fieldName, fieldSchemes, fieldEndpointServer, fieldFormat, fieldSecurity, fieldPublicURLs,
+}
+
 // pluginFields returns the plugins in an extension.
 func (p *parser) pluginFields(ext *object) (v source.Value, list []source.Field, ok bool) {
 	v, ok = ext.take("plugins")
 	if ext.in.Path.Parent == nil { // top level
-		for _, name := range []string{fieldKey, fieldName, fieldSchemes, fieldEndpointServer, fieldFormat, fieldSecurity, fieldPublicURLs} {
+		for _, name := range topLevelFields {
 			ext.take(name)
 		}
 	}
 	ext.done(source.Extension)
+
 	if ok && v.Kind() != source.KindObject {
 		p.InvalidValue(v, "an object with a field for each plugin")
 		return v, nil, true
@@ -108,8 +115,8 @@ func (p *parser) pluginFields(ext *object) (v source.Value, list []source.Field,
 // plugin reads one plugin, either for an API (in which case e is nil) or for an endpoint (in which case d is
 // nil). A plugin at the wrong level is still read, so that all of its problems are reported at once.
 func (p *parser) plugin(m source.Field, d *config.APIPlugins, e *config.EndpointPlugins) {
-	here := func(pl plugin) bool {
-		return d != nil && pl.api != nil || e != nil && pl.endpoint != nil
+	allowedHere := func(pl plugin) bool {
+		return (d != nil && pl.api != nil) || (e != nil && pl.endpoint != nil)
 	}
 	i := slices.IndexFunc(plugins, func(pl plugin) bool { return pl.name == m.Key })
 	if i < 0 && slices.Contains(formerPlugins, m.Key) {
@@ -117,17 +124,19 @@ func (p *parser) plugin(m source.Field, d *config.APIPlugins, e *config.Endpoint
 		return
 	}
 	if i < 0 {
-		p.Fail(m.Value, "is not a plugin that can be set here: use one of %s", pluginNames(here))
+		p.Fail(m.Value, "is not a plugin that can be set here: use one of %s", pluginNames(allowedHere))
 		return
 	}
+
 	pl := plugins[i]
-	if !here(pl) {
+	if !allowedHere(pl) {
 		p.Fail(m.Value, "%s", wrongLevel(pl))
 	}
 	if built := p.Opts.Built; built != nil && !built(pl.name) {
 		p.Fail(m.Value, "plugin %s is not available in this version of Tollgate; available: %s", pl.name,
 			pluginNames(func(pl plugin) bool { return built(pl.name) }))
 	}
+
 	o, ok := p.object(m.Value, "an object with the fields of "+pl.name)
 	if !ok {
 		return
@@ -164,11 +173,14 @@ func (p *parser) endpointPlugins(operation *object, e *config.EndpointPlugins) {
 		p.overrideEndpointBackend(operation.in, nil, source.Value{}, e)
 		return
 	}
+
 	v, list, _ := p.pluginFields(ext)
 	for _, m := range list {
 		p.plugin(m, nil, e)
 	}
-	if i := slices.IndexFunc(list, func(m source.Field) bool { return m.Key == config.PluginConcurrency }); i >= 0 && e.UsageQuota != nil {
+
+	i := slices.IndexFunc(list, func(m source.Field) bool { return m.Key == config.PluginConcurrency })
+	if i >= 0 && e.UsageQuota != nil {
 		p.checkLimitCount(list[i].Value, len(e.UsageQuota.Limits), e.Concurrency)
 	}
 	if e.HTTPProxy == nil {
@@ -191,12 +203,13 @@ func (p *parser) apiPlugins(root, ext *object, d *config.APIPlugins, b base) (pr
 			}
 		}
 	}
+
 	if q := d.UsageQuota; q != nil {
 		p.checkLimitCount(seen[config.PluginConcurrency], len(q.Limits), d.Concurrency)
 	}
-	hmac, isHMAC := seen[config.PluginHMAC]
-	jwt, isJWT := seen[config.PluginJWT]
-	if isHMAC && isJWT {
+	hmac, hasHMAC := seen[config.PluginHMAC]
+	jwt, hasJWT := seen[config.PluginJWT]
+	if hasHMAC && hasJWT {
 		later := hmac
 		if jwt.At > hmac.At {
 			later = jwt
@@ -205,11 +218,12 @@ func (p *parser) apiPlugins(root, ext *object, d *config.APIPlugins, b base) (pr
 	}
 	p.checkErrors(seen[config.PluginErrors], d)
 	p.checkPassHeaders(seen[config.PluginForwardAuth], d.ForwardAuth)
-	proxy, isProxy := seen[config.PluginHTTPProxy]
+
+	proxy, hasProxy := seen[config.PluginHTTPProxy]
 	if p.Opts.Backend != "" {
 		p.overrideBackend(root, ext, b, proxy, d)
 	} else {
-		p.documentBackend(into, ext, b, isProxy, d)
+		p.documentBackend(into, ext, b, hasProxy, d)
 	}
 	p.proxy = d.HTTPProxy
 	return proxy
@@ -225,6 +239,7 @@ func readIPACL(o *object) *config.IPACL {
 		o.p.Fail(items[config.MaxIPs], "there are %d entries, but the limit is %d", len(items), config.MaxIPs)
 		return acl
 	}
+
 	for _, item := range items {
 		entry, ok := o.p.object(item, `an object such as {"ip":"192.0.2.0/24"}`)
 		if !ok {
@@ -248,7 +263,8 @@ func readMaintenance(o *object) *config.Maintenance {
 func readHMAC(o *object) *config.HMAC {
 	// clockSkew has no default, so that omitting it cannot disable the timestamp check by accident.
 	h := &config.HMAC{
-		SecretKey: o.secret("secretKey"), ClockSkew: o.integer("clockSkew", 0, config.MaxClockSkew),
+		SecretKey: o.secret("secretKey"),
+		ClockSkew: o.integer("clockSkew", 0, config.MaxClockSkew),
 		SingleUse: o.boolean("singleUse", false, "true (accept each signature only once) or false"),
 	}
 	if v, _ := o.take("singleUse"); h.SingleUse && h.ClockSkew == 0 {
@@ -261,7 +277,8 @@ func readHMAC(o *object) *config.HMAC {
 
 func readCORS(o *object) *config.CORS {
 	c := &config.CORS{
-		AllowedOrigins:    o.strings("allowedOrigins", true, `a list of at least one origin, such as "https://example.com", or "*"`, reader.OriginFault),
+		AllowedOrigins: o.strings("allowedOrigins", true,
+			`a list of at least one origin, such as "https://example.com", or "*"`, reader.OriginFault),
 		AllowedMethods:    o.strings("allowedMethods", false, `a list of methods, such as "GET", or "*"`, reader.MethodFault),
 		AllowedHeaders:    o.strings("allowedHeaders", false, `a list of header names, or "*"`, reader.TokenFault),
 		ExposedHeaders:    o.strings("exposedHeaders", false, `a list of header names, or "*"`, reader.TokenFault),
@@ -271,16 +288,18 @@ func readCORS(o *object) *config.CORS {
 	if !c.AllowCredentials {
 		return c
 	}
+
 	// With credentials, browsers treat "*" as a literal name, so it would allow nothing in any of these lists
 	// (Fetch standard, 3.3.3).
 	for _, name := range []string{"allowedOrigins", "allowedMethods", "allowedHeaders", "exposedHeaders"} {
-		for _, list := range source.Find([]source.Value{o.in}, []string{name}) {
+		for _, list := range o.in.Find([]string{name}) {
 			if list.Kind() != source.KindArray && list.Kind() != source.KindString {
 				continue
 			}
 			for _, item := range o.listed(name, false, "") {
 				if item.Kind() == source.KindString && item.Text() == "*" {
-					o.p.Fail(item, `"*" cannot be combined with allowCredentials true: list the allowed values, or set allowCredentials to false`)
+					o.p.Fail(item, `"*" cannot be combined with allowCredentials true: list the allowed values, `+
+						`or set allowCredentials to false`)
 				}
 			}
 		}
@@ -314,6 +333,7 @@ func readURIRewrite(o *object) *config.URIRewrite {
 			return r
 		}
 	}
+
 	if check := o.p.Opts.Rewrite; check != nil {
 		if err := check(r.URIPattern, r.RewriteURI); err != nil {
 			o.p.Warnings.Add(o.in.At, o.in.Path, "is accepted, but requests will fail with an error: "+err.Error())
@@ -392,9 +412,10 @@ func (p *parser) checkErrors(errors source.Value, d *config.APIPlugins) {
 	if d.Errors == nil || d.APIKey != nil || d.HMAC != nil || d.JWT != nil {
 		return
 	}
-	for _, v := range source.Find([]source.Value{errors}, []string{"statuses"}, nil) {
+	for _, v := range errors.Find([]string{"statuses"}, nil) {
 		if v.Raw == "401" {
-			p.Fail(v, "401 asks the client for credentials, but the API has none of %s, %s and %s: use another status", config.PluginAPIKey, config.PluginHMAC, config.PluginJWT)
+			p.Fail(v, "401 asks the client for credentials, but the API has none of %s, %s and %s: use another status",
+				config.PluginAPIKey, config.PluginHMAC, config.PluginJWT)
 		}
 	}
 }
@@ -402,8 +423,21 @@ func (p *parser) checkErrors(errors source.Value, d *config.APIPlugins) {
 var validateFields = []Field{
 	{Name: "body", Kind: Boolean, Default: "true", Help: "whether to validate request bodies"},
 	{Name: "parameters", Kind: Boolean, Default: "true", Help: "whether to validate path, query, header and cookie parameters"},
-	{Name: "mode", Kind: Word, Words: []string{config.ValidateRefuse, config.ValidateReport}, Default: config.ValidateRefuse, Help: "`report` admits invalid requests, and records them in a metric and the access log"},
-	{Name: "largeBodies", Kind: Word, Words: []string{config.LargeRefuse, config.LargePass}, Default: config.LargeRefuse, Help: "what to do with JSON and form bodies that cannot be validated, because they exceed `--body-buffer` or use a compression other than gzip"},
+	{
+		Name:    "mode",
+		Kind:    Word,
+		Words:   []string{config.ValidateRefuse, config.ValidateReport},
+		Default: config.ValidateRefuse,
+		Help:    "`report` admits invalid requests, and records them in a metric and the access log",
+	},
+	{
+		Name:    "largeBodies",
+		Kind:    Word,
+		Words:   []string{config.LargeRefuse, config.LargePass},
+		Default: config.LargeRefuse,
+		Help: "what to do with JSON and form bodies that cannot be validated, " +
+			"because they exceed `--body-buffer` or use a compression other than gzip",
+	},
 }
 
 func readValidate(o *object) *config.Validate {

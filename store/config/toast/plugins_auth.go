@@ -10,31 +10,38 @@ import (
 )
 
 func readJWT(o *object) *config.JWT {
-	_, isSecret := o.take("secretKey")
+	_, hasSecret := o.take("secretKey")
 	skew := int64(config.DefaultTokenSkew)
-	if _, written := o.take("clockSkew"); written || isSecret {
+	if _, written := o.take("clockSkew"); written || hasSecret {
 		skew = o.integerOrZero("clockSkew", config.MaxClockSkew)
 	}
 	j := &config.JWT{
-		ClockSkew: skew, Provider: readProvider(o), Providers: readProviders(o),
-		From: readTokenLocation(o), ClaimHeaders: readClaimHeaders(o), ScopeClaims: readScopeClaims(o),
+		ClockSkew:    skew,
+		Provider:     readProvider(o),
+		Providers:    readProviders(o),
+		From:         readTokenLocation(o),
+		ClaimHeaders: readClaimHeaders(o),
+		ScopeClaims:  readScopeClaims(o),
 	}
+
 	o.requireLevel(6, "scopeClaims")
 	for _, name := range []string{"providers", "from", "claimHeaders"} {
 		o.requireLevel(4, name)
 	}
-	own := []string{"issuer", "audience", "jwksUrl", "keys"}
-	if isSecret {
+
+	providerNames := []string{"issuer", "audience", "jwksUrl", "keys"}
+	if hasSecret {
 		j.SecretKey = o.secret("secretKey")
 		o.exclude("secretKey", "the key that signs the tokens", "jwksUrl", "keys", "providers")
 		return j
 	}
+
 	o.p.Needs = max(o.p.Needs, 4)
 	if _, ok := o.take("providers"); ok {
-		o.exclude("providers", "set this field on each provider", own...)
+		o.exclude("providers", "set this field on each provider", providerNames...)
 		return j
 	}
-	if !slices.ContainsFunc(own, func(name string) bool { _, ok := o.take(name); return ok }) {
+	if !slices.ContainsFunc(providerNames, o.has) {
 		o.missingField("secretKey", "the HS256 signing key; for tokens from an identity provider, set issuer instead")
 		return j
 	}
@@ -54,10 +61,11 @@ func (o *object) exclude(name, why string, others ...string) {
 func readProviders(o *object) (list []config.Provider) {
 	const want = `a list of 1 to 8 providers, such as {"issuer":"https://login.example","audience":["shop-api"]}`
 	items := o.array("providers", false, want)
-	if v, ok := o.take("providers"); ok && v.Kind() == source.KindArray && (len(items) == 0 || len(items) > reader.MaxProviders) {
+	if v, ok := o.take("providers"); ok && hasBadLength(v, items, reader.MaxProviders) {
 		o.p.Fail(v, "has %d providers: must be %s", len(items), want)
 		return nil
 	}
+
 	for _, item := range items {
 		in, ok := o.p.object(item, `an object such as {"issuer":"https://login.example","audience":["shop-api"]}`)
 		if !ok {
@@ -73,6 +81,7 @@ func readProviders(o *object) (list []config.Provider) {
 			}
 			in.checkKeys(&t)
 		}
+
 		in.done("a provider")
 		list = append(list, t)
 	}
@@ -99,7 +108,7 @@ func readProvider(o *object) config.Provider {
 func (o *object) audience(name string) (list []string) {
 	const want = `a list of 1 to 32 values of aud, such as ["shop-api"]`
 	items := o.array(name, false, want)
-	if v, ok := o.take(name); ok && v.Kind() == source.KindArray && (len(items) == 0 || len(items) > reader.MaxAudiences) {
+	if v, ok := o.take(name); ok && hasBadLength(v, items, reader.MaxAudiences) {
 		o.p.Fail(v, "has %d values: must be %s", len(items), want)
 	}
 	for _, item := range items {
@@ -121,11 +130,14 @@ func (o *object) checkKeys(t *config.Provider) {
 	if v, ok := o.take("jwksUrl"); ok {
 		at = v
 	}
-	if t.Keys == nil && o.has("keys") || !o.p.CheckKeySource(at, t) {
+
+	hasInvalidKeys := t.Keys == nil && o.has("keys")
+	if hasInvalidKeys || !o.p.CheckKeySource(at, t) {
 		return // already reported
 	}
 	if len(t.Audience) == 0 {
-		o.p.Warn(o.in, "has no audience, so tokens issued for other services are also accepted; set audience to this API's aud value")
+		o.p.Warn(o.in, "has no audience, so tokens issued for other services are also accepted; "+
+			"set audience to this API's aud value")
 	}
 }
 
@@ -139,6 +151,7 @@ func readTokenLocation(o *object) string {
 	if !ok {
 		return ""
 	}
+
 	name, isHeader := strings.CutPrefix(s, config.TokenInHeader)
 	if !isHeader {
 		if name, ok = strings.CutPrefix(s, config.TokenInCookie); !ok || !reader.IsToken(name) {
@@ -172,7 +185,7 @@ func readClaimHeaders(o *object) map[string]string {
 func readScopeClaims(o *object) (names []string) {
 	const want = `a list of 1 to 8 claims, such as ["permissions"]`
 	items := o.array("scopeClaims", false, want)
-	if v, ok := o.take("scopeClaims"); ok && v.Kind() == source.KindArray && (len(items) == 0 || len(items) > reader.MaxScopeClaims) {
+	if v, ok := o.take("scopeClaims"); ok && hasBadLength(v, items, reader.MaxScopeClaims) {
 		o.p.Fail(v, "has %d claims: must be %s", len(items), want)
 	}
 	for _, item := range items {
@@ -193,7 +206,8 @@ func readForwardAuth(o *object) *config.ForwardAuth {
 	if o.has("url") || f.Asks() {
 		f.URL = o.url("url", true)
 	}
-	f.PassHeaders = o.strings("passHeaders", false, `a list of header names, such as "X-Auth-Request-Email"`, reader.PassHeaderFault)
+	f.PassHeaders = o.strings("passHeaders", false, `a list of header names, such as "X-Auth-Request-Email"`,
+		reader.PassHeaderFault)
 	if v, _ := o.take("passHeaders"); len(f.PassHeaders) > reader.MaxPassHeaders {
 		o.p.Fail(v, "has %d headers, but the limit is %d", len(f.PassHeaders), reader.MaxPassHeaders)
 	}
@@ -206,7 +220,7 @@ func readForwardAuth(o *object) *config.ForwardAuth {
 // checkPassHeaders rejects headers that JWT also sets.
 func (p *parser) checkPassHeaders(plugin source.Value, f *config.ForwardAuth) {
 	if f != nil && len(f.PassHeaders) > 0 {
-		p.CheckPassHeaders(source.Find([]source.Value{plugin}, []string{"passHeaders"})[0], f.PassHeaders)
+		p.CheckPassHeaders(plugin.Find([]string{"passHeaders"})[0], f.PassHeaders)
 	}
 }
 
@@ -221,15 +235,20 @@ func (p *parser) readSecurity(root, ext *object, plugins *config.APIPlugins) {
 		return
 	}
 	ext.requireLevel(4, fieldSecurity)
-	if v, ok := ext.take(fieldSecurity); !ok {
+
+	v, ok := ext.take(fieldSecurity)
+	if !ok {
 		if plugins.JWT != nil && plugins.JWT.ScopeClaims != nil {
 			p.Warn(ext.in, "has scopeClaims in %s, which have no effect without \"security\":\"document\"", config.PluginJWT)
 		}
 		return
-	} else if v.Kind() != source.KindString || v.Text() != securityOfDocument {
-		p.InvalidValue(v, source.Quote(securityOfDocument)+", which lets the document's security requirements decide which credentials each route needs")
+	}
+	if v.Kind() != source.KindString || v.Text() != securityOfDocument {
+		p.InvalidValue(v, source.Quote(securityOfDocument)+", which lets the document's security requirements decide "+
+			"which credentials each route needs")
 		return
 	}
+
 	p.access = p.spec.Security(plugins)
 	p.commonAccess = p.access.Of(root.in)
 }

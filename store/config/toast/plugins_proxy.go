@@ -17,11 +17,13 @@ func readHTTPProxy(o *object, base *config.HTTPProxy) *config.HTTPProxy {
 	if base != nil {
 		*p = *base
 	}
+
 	if base == nil || o.has("url") || o.has("targets") {
 		p.URL, p.Targets = readServers(o)
 	}
 	if o.has("balance") {
-		p.Balance, p.HashHeader = o.oneOf("balance", config.LeastRequests, config.RoundRobin, config.Hash), ""
+		p.Balance = o.oneOf("balance", config.LeastRequests, config.RoundRobin, config.Hash)
+		p.HashHeader = ""
 	}
 	if o.has("hashHeader") {
 		p.HashHeader = readHashHeader(o, p.Balance)
@@ -29,19 +31,23 @@ func readHTTPProxy(o *object, base *config.HTTPProxy) *config.HTTPProxy {
 	if o.has("healthCheck") {
 		p.HealthCheck = readHealthCheck(o)
 	}
+
 	if o.has("caCertificate") {
 		p.CACertificate = o.certificates("caCertificate")
 	}
 	if o.has("clientCertificate") {
 		p.ClientCertificate = readClientCertificate(o)
 	}
+
 	if o.has("hostHeader") {
 		p.HostHeader = o.oneOf("hostHeader", config.HostOfTarget, config.HostOfClient)
 	}
 	if o.has("rewriteRedirects") {
-		on := o.boolean("rewriteRedirects", false, "true (rewrite a Location that points at the backend) or false (leave it unchanged)")
+		on := o.boolean("rewriteRedirects", false,
+			"true (rewrite a Location that points at the backend) or false (leave it unchanged)")
 		p.RewriteRedirects = &on
 	}
+
 	if o.has("maxRequestBody") {
 		p.MaxRequestBody = o.integer("maxRequestBody", 1, reader.MaxRequestBody)
 	}
@@ -73,6 +79,7 @@ func readRetries(o *object, p *config.HTTPProxy) {
 	if o.has("retries") {
 		p.Retries = o.integer("retries", 0, reader.MaxRetries)
 	}
+
 	o.requireLevel(4, "retryOn")
 	if !o.has("retryOn") {
 		return
@@ -86,6 +93,7 @@ func readRetries(o *object, p *config.HTTPProxy) {
 		}
 		p.RetryOn = append(p.RetryOn, int(status))
 	}
+
 	if v, _ := o.take("retryOn"); p.Retries == 0 {
 		o.p.Warn(v, "has no effect without retries: add \"retries\":1")
 	}
@@ -97,7 +105,7 @@ func (p *parser) warnUnusedTLS(d *config.API, in source.Value) {
 	if in.Raw == "" || in.Kind() != source.KindObject || d.Plugins.HTTPProxy == nil || reader.UsesTLS(d) {
 		return
 	}
-	for _, v := range source.Find([]source.Value{in}, []string{"caCertificate", "clientCertificate"}) {
+	for _, v := range in.Find([]string{"caCertificate", "clientCertificate"}) {
 		p.Warn(v, "has no effect: none of the API's backends use https")
 	}
 }
@@ -130,12 +138,14 @@ func readTargets(o *object) (targets []config.Target) {
 		o.p.Fail(items[config.MaxTargets], "there are %d targets, but the limit is %d", len(items), config.MaxTargets)
 		return nil
 	}
+
 	seen := map[string]bool{}
 	for _, item := range items {
 		entry, ok := o.p.object(item, `an object such as {"url":"http://10.0.0.5:8080","weight":1}`)
 		if !ok {
 			continue
 		}
+
 		t := config.Target{URL: entry.url("url", false)}
 		if v, present := entry.take("weight"); present {
 			weight := entry.integer("weight", 0, reader.MaxWeight)
@@ -147,6 +157,7 @@ func readTargets(o *object) (targets []config.Target) {
 			t.Weight = &weight
 		}
 		entry.done("an entry of targets")
+
 		if same := reader.SameServer(t.URL); t.URL != "" && seen[same] {
 			v, _ := entry.take("url")
 			o.p.Fail(v, "%s is already a target: increase its weight instead", reader.ShowURL(t.URL))
@@ -155,6 +166,7 @@ func readTargets(o *object) (targets []config.Target) {
 		}
 		targets = append(targets, t)
 	}
+
 	if len(targets) > 0 && !slices.ContainsFunc(targets, func(t config.Target) bool { return t.Share() > 0 }) {
 		v, _ := o.take("targets")
 		o.p.Fail(v, "all have weight 0, so no request could be forwarded")
@@ -190,8 +202,8 @@ func readHealthCheck(o *object) *config.HealthCheck {
 	if !ok {
 		return nil
 	}
+
 	h := &config.HealthCheck{}
-	const wantPath = `a full path from the server's root, such as "/healthz"`
 	path, hasPath := in.take("path")
 	in.requireLevel(6, "grpc")
 	if in.has("grpc") {
@@ -201,35 +213,48 @@ func readHealthCheck(o *object) *config.HealthCheck {
 	if hasService {
 		h.Service = in.text("service", false, `the name of a service, such as "shop.Items"`)
 	}
+
 	switch {
 	case h.GRPC && hasPath:
 		o.p.Fail(path, `cannot be combined with "grpc":true, which uses a fixed path`)
 	case !h.GRPC && hasService:
 		o.p.Fail(service, `requires "grpc":true`)
 	}
-	if h.GRPC {
-		// The gRPC health service has a fixed path.
-	} else if v, ok := in.need("path", wantPath); ok {
-		if h.Path, ok = o.p.Text(v, wantPath); ok {
-			if !strings.HasPrefix(h.Path, "/") {
-				o.p.InvalidValue(v, wantPath)
-			} else if fault := reader.URLFault("http://h"+h.Path, true); fault != "" {
-				o.p.Fail(v, "%s %s", reader.Show(v), fault)
-			}
-		}
+	if !h.GRPC { // the gRPC health service has a fixed path
+		h.Path = readHealthPath(in)
 	}
+
 	h.IntervalSeconds = in.optional("intervalSeconds", 1, reader.MaxCheckSeconds)
 	h.TimeoutMillis = in.optional("timeoutMillis", reader.MinCheckMillis, reader.MaxCheckMillis)
 	in.done("healthCheck")
 	return h
 }
 
+func readHealthPath(check *object) string {
+	const want = `a full path from the server's root, such as "/healthz"`
+	v, ok := check.need("path", want)
+	if !ok {
+		return ""
+	}
+	path, ok := check.p.Text(v, want)
+	if !ok {
+		return path
+	}
+
+	if !strings.HasPrefix(path, "/") {
+		check.p.InvalidValue(v, want)
+	} else if fault := reader.URLFault("http://h"+path, true); fault != "" {
+		check.p.Fail(v, "%s %s", reader.Show(v), fault)
+	}
+	return path
+}
+
 // optional is like object.integer, but returns 0 if the field is missing.
-func (o *object) optional(name string, least, most int64) int64 {
+func (o *object) optional(name string, low, high int64) int64 {
 	if _, ok := o.take(name); !ok {
 		return 0
 	}
-	return o.integer(name, least, most)
+	return o.integer(name, low, high)
 }
 
 // certificates reads PEM that may contain only certificates.
@@ -246,12 +271,18 @@ func readClientCertificate(o *object) *config.ClientCertificate {
 	if !ok {
 		return nil
 	}
-	in, ok := o.p.object(v, `an object such as {"certificate":"-----BEGIN CERTIFICATE-----…","key":"-----BEGIN PRIVATE KEY-----…"}`)
+	in, ok := o.p.object(v, `an object such as {"certificate":"-----BEGIN CERTIFICATE-----…","key":"-----BEGIN `+
+		`PRIVATE KEY-----…"}`)
 	if !ok {
 		return nil
 	}
-	c := &config.ClientCertificate{Certificate: in.certificates("certificate"), Key: in.secretUpTo("key", reader.MaxPrivateKeyPEM)}
+
+	c := &config.ClientCertificate{
+		Certificate: in.certificates("certificate"),
+		Key:         in.secretUpTo("key", reader.MaxPrivateKeyPEM),
+	}
 	in.done("clientCertificate")
+
 	if c.Certificate == "" || c.Key == "" || c.Key == config.SecretPlaceholder {
 		return c // already reported, or masked
 	}

@@ -13,29 +13,30 @@ import (
 
 func readUsageQuota(o *object) *config.UsageQuota {
 	const want = `a list of at least one {"maxUsageQuota":1000,"resetTimeSeconds":60}`
-	q := &config.UsageQuota{Limits: o.beans("usageQuotaBeans", true, want)}
+	q := &config.UsageQuota{Limits: o.quotaLimits("usageQuotaBeans", true, want)}
 	q.OnUnavailable = o.oneOf("onUnavailable", "reject", "admit")
 	q.Order = o.oneOf("order", config.OrderAfterAuthentication)
 	q.Headers = o.boolean("headers", false, "true (send the RateLimit headers) or false")
 	return q
 }
 
-// beans reads a quota's limits. If the needed argument is true, there must be at least one.
-func (o *object) beans(name string, needed bool, want string) (list []config.Limit) {
+// quotaLimits reads a quota's limits. If the needed argument is true, there must be at least one.
+func (o *object) quotaLimits(name string, needed bool, want string) (list []config.Limit) {
 	items := o.array(name, needed, want)
 	if len(items) > config.MaxQuotaLimits {
 		o.p.Fail(items[config.MaxQuotaLimits], "has %d limits, but a quota can have at most %d", len(items), config.MaxQuotaLimits)
 	}
+
 	seen := map[quota.LimitName]bool{}
 	for _, item := range items {
-		bean, ok := o.p.object(item, `an object such as {"maxUsageQuota":1000,"resetTimeSeconds":60}`)
+		entry, ok := o.p.object(item, `an object such as {"maxUsageQuota":1000,"resetTimeSeconds":60}`)
 		if !ok {
 			continue
 		}
-		b := readQuotaLimit(bean)
+		b := readQuotaLimit(entry)
 		limit := b.QuotaLimit("", "")
 		if name := limit.Name(); seen[name] && (b.ResetTimeSeconds != 0 || b.Period != nil) {
-			o.p.Fail(windowOf(bean), "another limit has the same window and callers: keep the one with the smaller maxUsageQuota")
+			o.p.Fail(windowOf(entry), "another limit has the same window and callers: keep the one with the smaller maxUsageQuota")
 		} else {
 			seen[name] = true
 		}
@@ -45,11 +46,11 @@ func (o *object) beans(name string, needed bool, want string) (list []config.Lim
 }
 
 // windowOf returns the field that defines a limit's window.
-func windowOf(bean *object) source.Value {
-	if v, ok := bean.take("resetTimeSeconds"); ok {
+func windowOf(limit *object) source.Value {
+	if v, ok := limit.take("resetTimeSeconds"); ok {
 		return v
 	}
-	v, _ := bean.take("period")
+	v, _ := limit.take("period")
 	return v
 }
 
@@ -58,14 +59,16 @@ func readQuotaLimit(o *object) config.Limit {
 	if !b.Meter {
 		b.Max = uint64(o.integer("maxUsageQuota", 1, config.MaxQuota))
 	}
+
 	b.Period = o.period("period")
-	_, both := o.take("resetTimeSeconds")
+	_, hasSeconds := o.take("resetTimeSeconds")
 	switch {
 	case b.Period == nil:
 		b.ResetTimeSeconds = uint32(o.integer("resetTimeSeconds", 1, config.MaxResetSeconds))
-	case both:
+	case hasSeconds:
 		o.p.Fail(windowOf(o), "cannot be combined with period: keep one of the two")
 	}
+
 	b.By = o.by("by")
 	b.Plans, b.PlanClaim = o.plans(b.By, config.MaxQuota)
 	b.MaxCallers = o.maxCallers(b.By)
@@ -114,10 +117,12 @@ func (o *object) period(name string) *config.Period {
 	if !ok {
 		return &config.Period{}
 	}
+
 	p := &config.Period{Unit: in.oneOf("unit", "minute", "hour", "day", "week", "month")}
 	if _, ok := in.take("unit"); !ok {
 		in.missingField("unit", `"minute", "hour", "day", "week" or "month"`)
 	}
+
 	p.TimeZone = in.text("timeZone", true, `a time zone such as "Asia/Seoul" or "UTC"`)
 	if v, ok := in.take("timeZone"); ok && p.TimeZone != "" {
 		if _, err := calendar.Load(p.TimeZone); err != nil || len(p.TimeZone) > config.MaxZoneBytes {
@@ -146,7 +151,7 @@ func (o *object) by(name string) string {
 }
 
 // plans reads the limit value for each plan. The values must be between 1 and the given maximum.
-func (o *object) plans(by string, most int64) (plans map[string]uint64, claim string) {
+func (o *object) plans(by string, high int64) (plans map[string]uint64, claim string) {
 	claim = o.text("planClaim", false, "the name of a claim")
 	at, hasClaim := o.take("planClaim")
 	if hasClaim {
@@ -156,6 +161,7 @@ func (o *object) plans(by string, most int64) (plans map[string]uint64, claim st
 		o.p.ClaimPointer(at, claim)
 		o.p.require(at, config.PluginJWT, "claims come from a verified token")
 	}
+
 	v, ok := o.take("plans")
 	if !ok {
 		if hasClaim {
@@ -167,8 +173,10 @@ func (o *object) plans(by string, most int64) (plans map[string]uint64, claim st
 		o.p.Fail(v, `needs by "consumer" or "claim:NAME", because other callers have no plan`)
 	}
 	if !hasClaim {
-		o.p.require(v, config.PluginAPIKey, "plans belong to consumers; alternatively, set planClaim to the claim that names the plan")
+		o.p.require(v, config.PluginAPIKey,
+			"plans belong to consumers; alternatively, set planClaim to the claim that names the plan")
 	}
+
 	in, ok := o.p.object(v, `an object of limits by plan, such as {"free":1000,"pro":100000}`)
 	if !ok {
 		return nil, claim
@@ -176,12 +184,13 @@ func (o *object) plans(by string, most int64) (plans map[string]uint64, claim st
 	if len(in.list) == 0 || len(in.list) > quota.MaxPlans {
 		o.p.Fail(v, "has %d plans, but must have 1 to %d", len(in.list), quota.MaxPlans)
 	}
+
 	plans = map[string]uint64{}
 	for _, m := range in.list {
 		if m.Key == "" || len(m.Key) > config.MaxPlanBytes {
 			o.p.Fail(m.Value, "a plan name has %d bytes, but must have 1 to %d", len(m.Key), config.MaxPlanBytes)
 		}
-		plans[strings.Clone(m.Key)] = uint64(in.integer(m.Key, 1, most))
+		plans[strings.Clone(m.Key)] = uint64(in.integer(m.Key, 1, high))
 	}
 	return plans, claim
 }
@@ -225,33 +234,36 @@ func (p *parser) require(at source.Value, plugin, why string) {
 	p.required = append(p.required, requirement{at, plugin, why})
 }
 
-// costAt records an endpoint's USAGE_COST. The units are the fixed cost per request, or the maximum cost if the
-// most flag is set.
+// costAt records an endpoint's USAGE_COST.
 type costAt struct {
 	at       source.Value
 	endpoint string
 	units    uint64
-	most     bool
+	isMax    bool // units is the maximum cost per request, rather than a fixed one
 }
 
 // checkQuotas runs the checks that involve more than one plugin.
 func (p *parser) checkQuotas(d *config.API) {
+	enabled := map[string]bool{config.PluginJWT: d.Plugins.JWT != nil, config.PluginAPIKey: d.Plugins.APIKey != nil}
 	for _, r := range p.required {
-		if has := r.plugin == config.PluginJWT && d.Plugins.JWT != nil || r.plugin == config.PluginAPIKey && d.Plugins.APIKey != nil; !has {
+		if !enabled[r.plugin] {
 			p.Fail(r.at, "needs the %s plugin: %s", r.plugin, r.why)
 		}
 	}
+
 	if len(p.costs) == 0 {
 		return
 	}
 	limits := d.AllLimits()
 	for _, c := range p.costs {
 		for _, limit := range limits {
-			if limit.Endpoint != "" && limit.Endpoint != c.endpoint || limit.Shadow || limit.InFlight || c.units <= limit.HighestMax() {
+			applies := limit.Endpoint == "" || limit.Endpoint == c.endpoint
+			if !applies || limit.Shadow || limit.InFlight || c.units <= limit.HighestMax() {
 				continue
 			}
-			if c.most {
-				p.Warn(c.at, "exceeds an applicable maxUsageQuota of %d, so no request with a large body could ever be admitted", limit.HighestMax())
+			if c.isMax {
+				p.Warn(c.at, "exceeds an applicable maxUsageQuota of %d, so no request with a large body could ever be admitted",
+					limit.HighestMax())
 				break
 			}
 			p.Fail(c.at, "exceeds an applicable maxUsageQuota of %d, so no request could ever be admitted", limit.HighestMax())
@@ -274,9 +286,11 @@ func (o *object) regions(b *config.Limit) {
 		}
 		return
 	}
+
 	o.p.Needs = max(o.p.Needs, regionsSince)
 	if b.Period == nil && !b.Meter {
-		o.p.Fail(v, `needs period, such as {"unit":"day","timeZone":"UTC"}, because only calendar windows end at the same time in every region`)
+		o.p.Fail(v, `needs period, such as {"unit":"day","timeZone":"UTC"}, because only calendar windows end at the `+
+			`same time in every region`)
 	}
 	in, ok := o.p.object(v, want)
 	if !ok {
@@ -285,6 +299,7 @@ func (o *object) regions(b *config.Limit) {
 	if len(in.list) == 0 || len(in.list) > quota.MaxRegions {
 		o.p.Fail(v, "has %d regions, but must have 1 to %d", len(in.list), quota.MaxRegions)
 	}
+
 	b.Regions = map[string]uint32{}
 	for _, m := range in.list {
 		if fault := config.RegionFault(m.Key); fault != "" {
@@ -300,7 +315,8 @@ func (o *object) rejectRegions() {
 		if m.Key != "regions" && m.Key != "atEnd" {
 			return false
 		}
-		o.p.Fail(m.Value, "is not supported for concurrency limits, which each region enforces separately: remove it, and set max per region")
+		o.p.Fail(m.Value, "is not supported for concurrency limits, which each region enforces separately: remove it, "+
+			"and set max per region")
 		return true
 	})
 }
@@ -342,6 +358,7 @@ func (p *parser) concurrencyLimits(items []source.Value) (list []config.Concurre
 		if !ok {
 			continue
 		}
+
 		l := config.ConcurrencyLimit{Max: uint64(o.integer("max", 1, config.MaxInFlight)), By: o.by("by")}
 		l.Plans, l.PlanClaim = o.plans(l.By, config.MaxInFlight)
 		l.WaitMillis = uint32(o.integerOrZero("waitMillis", config.MaxWaitMillis))
@@ -349,6 +366,7 @@ func (p *parser) concurrencyLimits(items []source.Value) (list []config.Concurre
 		l.Shadow = o.boolean("shadow", false, wantShadow)
 		o.rejectRegions()
 		o.done("a limit")
+
 		limit := l.QuotaLimit("", "")
 		if seen[limit.Name()] {
 			p.Fail(item, "another limit counts the same callers: keep the one with the smaller max")
@@ -363,121 +381,7 @@ func (p *parser) concurrencyLimits(items []source.Value) (list []config.Concurre
 // catalog.MaxRequestLimits. It reports the problem at v.
 func (p *parser) checkLimitCount(v source.Value, quotas int, c *config.Concurrency) {
 	if c != nil && quotas+len(c.Limits) > config.MaxQuotaLimits {
-		p.Fail(v, "makes %d limits together with the quota at the same level, but at most %d are allowed", quotas+len(c.Limits), config.MaxQuotaLimits)
+		p.Fail(v, "makes %d limits together with the quota at the same level, but at most %d are allowed",
+			quotas+len(c.Limits), config.MaxQuotaLimits)
 	}
-}
-
-var usageCostFields = []Field{
-	{Name: "units", Kind: Number, Required: true, Low: 1, High: quota.MaxUnits, Help: "units per request, up to the smallest applicable `maxUsageQuota`"},
-	{Name: "settleHeader", Kind: Text, Help: "the response header in which the backend reports the actual cost"},
-	{Name: "settleFrom", Kind: List, Low: 1, High: reader.MaxSettlements, Help: "numbers in the response body that add up to the actual cost, instead of `settleHeader`", Fields: []Field{
-		{Name: "at", Kind: List, Required: true, Low: 1, High: reader.MaxPointers, Help: "JSON Pointers (RFC 6901); the last number found at any of them is used. A `*` instead of an index sums over a list"},
-		{Name: "weight", Kind: Fraction, Low: -reader.MaxCostWeight, High: reader.MaxCostWeight, Default: "1", Help: "the multiplier for this number; a negative weight subtracts"},
-	}},
-	{Name: "includeUsage", Kind: Boolean, Default: "false", Help: "ask for usage in OpenAI-style streams even if the client doesn't; requires `settleFrom`. Requests that exceed one client's share of `--body-memory` are not modified"},
-	{Name: "unitsFrom", Kind: List, Low: 1, High: reader.MaxUnitsFrom, Help: "JSON Pointers into the request body; the largest integer found replaces `units`"},
-	{Name: "unitsWeight", Kind: Fraction, Low: 0, High: reader.MaxCostWeight, Default: "1", Help: "the multiplier for the number that `unitsFrom` finds"},
-	{Name: "unitsPerByte", Kind: Fraction, Low: 0, High: reader.MaxPerByte, Default: "0", Help: "additional units per byte of request body"},
-	{Name: "maxUnits", Kind: Number, Low: 1, High: quota.MaxUnits, Help: "the largest reservation per request, which also applies when the gateway cannot read the body. Required by `unitsFrom`, `unitsPerByte` and `modelFrom`"},
-	{Name: "modelFrom", Kind: Text, Help: "a JSON Pointer to the model name in the request body"},
-	{Name: "modelWeights", Kind: Map, Help: "multipliers by model name, which may contain `*`. They apply to the reservation and to `settleFrom`, but not to `settleHeader`"},
-}
-
-func readUsageCost(o *object) *config.UsageCost {
-	c := &config.UsageCost{Units: o.integer("units", 1, quota.MaxUnits), SettleHeader: o.text("settleHeader", false, "a header name")}
-	if v, ok := o.take("settleHeader"); ok && !reader.IsToken(c.SettleHeader) {
-		o.p.InvalidValue(v, `a header name, such as "X-Usage-Units"`)
-	}
-	if v, ok := o.take("units"); ok && c.Units > 0 {
-		o.p.costs = append(o.p.costs, costAt{v, o.p.method, uint64(c.Units), false})
-	}
-	for _, name := range []string{"settleFrom", "includeUsage", "unitsFrom", "unitsWeight", "unitsPerByte", "maxUnits", "modelFrom", "modelWeights"} {
-		o.requireLevel(4, name)
-	}
-	c.SettleFrom = o.settlements("settleFrom")
-	if v, ok := o.take("settleFrom"); ok && o.has("settleHeader") {
-		o.p.Fail(v, "cannot be combined with settleHeader: keep the one that the backend provides")
-	}
-	c.IncludeUsage = o.boolean("includeUsage", false, "true (ask the backend for usage in streams) or false")
-	if v, ok := o.take("includeUsage"); ok && !o.has("settleFrom") {
-		o.p.Fail(v, "needs settleFrom, which says where to find the usage")
-	}
-	readReservation(o, c)
-	return c
-}
-
-// readReservation reads the fields that determine how many units are reserved.
-func readReservation(o *object, c *config.UsageCost) {
-	c.UnitsFrom = o.pointers("unitsFrom", false, reader.MaxUnitsFrom, map[string]bool{})
-	c.UnitsWeight = o.decimal("unitsWeight", 0, reader.MaxCostWeight)
-	if v, ok := o.take("unitsWeight"); ok && !o.has("unitsFrom") {
-		o.p.Fail(v, "needs unitsFrom, whose number it multiplies")
-	}
-	c.UnitsPerByte = o.decimal("unitsPerByte", 0, reader.MaxPerByte)
-	c.MaxUnits = o.optional("maxUnits", 1, quota.MaxUnits)
-	c.ModelFrom, c.ModelWeights = o.models()
-	v, ok := o.take("maxUnits")
-	switch {
-	case ok && c.MaxUnits > 0 && c.MaxUnits < c.Units:
-		o.p.Fail(v, "is less than units, %d", c.Units)
-	case ok && c.MaxUnits > 0:
-		o.p.costs = append(o.p.costs, costAt{v, o.p.method, uint64(c.MaxUnits), true})
-	case !ok && (o.has("unitsFrom") || o.has("unitsPerByte") || o.has("modelFrom")):
-		o.missingField("maxUnits", "an integer, which is reserved when the request body is too large to buffer")
-	}
-}
-
-// models reads modelFrom and modelWeights.
-func (o *object) models() (from string, weights map[string]config.Decimal) {
-	at, hasFrom := o.take("modelFrom")
-	if hasFrom {
-		from = o.p.BodyPointer(at)
-	}
-	const want = `an object of factors, such as {"large*":10,"*":1}`
-	v, ok := o.take("modelWeights")
-	if ok != hasFrom {
-		if ok {
-			o.p.Fail(v, "needs modelFrom, which says where to find the model name")
-		} else {
-			o.missingField("modelWeights", want)
-		}
-	}
-	if !ok {
-		return from, nil
-	}
-	in, ok := o.p.object(v, want)
-	if !ok {
-		return from, nil
-	}
-	if len(in.list) == 0 || len(in.list) > reader.MaxModels {
-		o.p.Fail(v, "has %d models, but must have 1 to %d", len(in.list), reader.MaxModels)
-	}
-	return from, o.p.ModelWeights(in.list)
-}
-
-func (o *object) settlements(name string) (list []config.Settlement) {
-	const want = `a list such as [{"at":["/usage/total_tokens"]}]`
-	items := o.array(name, false, want)
-	if v, ok := o.take(name); ok && v.Kind() == source.KindArray && (len(items) == 0 || len(items) > reader.MaxSettlements) {
-		o.p.Fail(v, "has %d entries, but must have 1 to %d", len(items), reader.MaxSettlements)
-	}
-	seen := map[string]bool{}
-	for _, item := range items {
-		in, ok := o.p.object(item, `an object such as {"at":["/usage/total_tokens"],"weight":1}`)
-		if !ok {
-			continue
-		}
-		list = append(list, config.Settlement{At: in.pointers("at", true, reader.MaxPointers, seen), Weight: in.decimal("weight", -reader.MaxCostWeight, reader.MaxCostWeight)})
-		in.done("an entry of " + name)
-	}
-	return list
-}
-
-// pointers reads a list of JSON Pointers, rejecting any that have been seen already.
-func (o *object) pointers(name string, needed bool, most int, seen map[string]bool) (list []string) {
-	items := o.array(name, needed, `a list of JSON Pointers, such as ["/usage/total_tokens"]`)
-	if v, ok := o.take(name); ok && v.Kind() == source.KindArray && (len(items) == 0 && !needed || len(items) > most) {
-		o.p.Fail(v, "has %d pointers, but must have 1 to %d", len(items), most)
-	}
-	return o.p.BodyPointers(items, seen)
 }

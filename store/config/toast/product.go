@@ -21,6 +21,7 @@ func (p *parser) product(o, ext *object, d *config.API) {
 	p.Needs = max(p.Needs, productSince)
 	f := &config.Product{}
 	d.Product = f
+
 	d.Key, d.Name = p.nameProduct(o, p.Opts.Key, p.Opts.Name)
 	v, _ := o.take(fieldProduct)
 	if fault := keyFault(d.Key); fault != "" {
@@ -34,19 +35,26 @@ func (p *parser) product(o, ext *object, d *config.API) {
 	if p.Opts.Backend != "" || p.Opts.Scheme != "" || p.Opts.PublicURLs != nil || len(p.Opts.OwnServers) > 0 {
 		p.Fail(o.in, "is a product, which receives no requests: remove backends, schemes and public URLs")
 	}
+
 	f.APIs = p.productAPIs(o)
 	readProductQuotas(o, f)
 	readProductConcurrency(o, f)
 	readProductClaim(o, f)
 	f.PassLabels = p.passLabels(o)
+
+	p.formatOnlyExtension(o, ext)
+	o.done("a product")
+}
+
+// formatOnlyExtension reads and stores the extension of a document that has no plugins, where it can only record the
+// format.
+func (p *parser) formatOnlyExtension(o, ext *object) {
 	p.format(ext)
 	p.store(o, ext)
 	if ext != nil {
-		ext.take(fieldFormat)
 		ext.done(source.Extension)
 		o.take(source.Extension)
 	}
-	o.done("a product")
 }
 
 const wantProductName = "the product's title, 1 to 256 characters"
@@ -62,7 +70,7 @@ func (p *parser) nameProduct(o *object, givenKey, givenName string) (key, name s
 	case givenName == "":
 		return key, key
 	}
-	p.Edits = append(p.Edits, source.Edit{From: o.in.At + 1, To: o.in.At + 1, With: `"title":` + source.Quote(givenName) + ","})
+	p.Edits = append(p.Edits, source.Prepend(o.in, `"title":`+source.Quote(givenName)+","))
 	return key, givenName
 }
 
@@ -73,7 +81,7 @@ func (p *parser) renamed(v source.Value, given, want string) string {
 	if given == "" || given == s {
 		return s
 	}
-	p.Edits = append(p.Edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(given)})
+	p.Edits = append(p.Edits, source.Replace(v, source.Quote(given)))
 	return given
 }
 
@@ -89,13 +97,15 @@ func (p *parser) productAPIs(o *object) (list []string) {
 		p.Fail(v, "has %d entries, but the limit is %d: use patterns such as orders-*", len(items), config.MaxTOASTProductAPIs)
 		return nil
 	}
+
 	var scalars []source.Value
 	for _, item := range items {
 		if k := item.Kind(); k == source.KindObject || k == source.KindArray {
 			p.InvalidValue(item, wantAPI)
 			continue
 		}
-		scalars, list = append(scalars, item), append(list, p.plain(item, wantAPI))
+		scalars = append(scalars, item)
+		list = append(list, p.plain(item, wantAPI))
 	}
 	p.ProductAPIs(scalars, list, "name")
 	return list
@@ -103,7 +113,7 @@ func (p *parser) productAPIs(o *object) (list []string) {
 
 func readProductQuotas(o *object, f *config.Product) {
 	const want = `a list such as [{"maxUsageQuota":1000,"resetTimeSeconds":60,"by":"consumer"}]`
-	f.Quotas = o.beans("quotas", false, want)
+	f.Quotas = o.quotaLimits("quotas", false, want)
 }
 
 func readProductClaim(o *object, f *config.Product) {
@@ -116,6 +126,7 @@ func readProductClaim(o *object, f *config.Product) {
 	if !ok {
 		return
 	}
+
 	const wantIssuer = "the tokens' iss claim"
 	if at, ok := in.need("issuer", wantIssuer); ok {
 		f.Issuer, _ = o.p.Text(at, wantIssuer)

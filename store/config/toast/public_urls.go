@@ -20,25 +20,25 @@ const publicSince = 4
 // publicURLs determines the API's public URLs from the options or the extension.
 func (p *parser) publicURLs(o, ext *object) []config.PublicURL {
 	var list []config.PublicURL
-	own, present := source.Value{}, false
-	if ext != nil {
-		own, present = ext.take(fieldPublicURLs)
-	}
+	field, present := ext.take(fieldPublicURLs)
 	switch {
 	case p.Opts.PublicURLs != nil:
 		list = p.givenURLs(o)
 	case present:
-		list = p.publicList(own)
+		list = p.publicList(field)
 	default:
 		return nil
 	}
+
 	list = reader.DistinctURLs(list)
 	if len(list) > config.MaxPublicURLs {
-		p.Problems.Add(o.in.At, extensionPath.Field(fieldPublicURLs), fmt.Sprintf("has %d URLs, but the limit is %d", len(list), config.MaxPublicURLs))
+		p.Problems.Add(o.in.At, extensionPath.Field(fieldPublicURLs),
+			fmt.Sprintf("has %d URLs, but the limit is %d", len(list), config.MaxPublicURLs))
 	}
 	if len(list) == 0 {
 		return nil // already reported
 	}
+
 	p.Needs = max(p.Needs, publicSince)
 	for _, u := range list {
 		if p.Opts.PublicHost == nil {
@@ -48,6 +48,7 @@ func (p *parser) publicURLs(o, ext *object) []config.PublicURL {
 			p.Warnings.Add(o.in.At, extensionPath.Field(fieldPublicURLs), fmt.Sprintf("%s: %v", u, err))
 		}
 	}
+
 	raw := make([]string, len(list))
 	for i, u := range list {
 		raw[i] = source.Quote(u.String())
@@ -70,7 +71,7 @@ func (p *parser) publicList(v source.Value) (list []config.PublicURL) {
 		}
 		u, err := reader.ParsePublicURL(s)
 		if err != nil {
-			p.Fail(item, "%s: %v", source.Shorten(source.Quote(s), source.MaxShown), err)
+			p.Fail(item, "%s: %v", reader.Quoted(s), err)
 			continue
 		}
 		list = append(list, u)
@@ -87,7 +88,7 @@ func (p *parser) givenURLs(o *object) (list []config.PublicURL) {
 		}
 		u, err := reader.ParsePublicURL(s)
 		if err != nil {
-			p.given(o, fieldPublicURLs, "the public URL "+source.Shorten(source.Quote(s), source.MaxShown), err.Error())
+			p.given(o, fieldPublicURLs, "the public URL "+reader.Quoted(s), err.Error())
 			continue
 		}
 		list = append(list, u)
@@ -97,7 +98,7 @@ func (p *parser) givenURLs(o *object) (list []config.PublicURL) {
 
 // isPublic reports whether the document or the options specify public URLs.
 func (p *parser) isPublic(root source.Value) bool {
-	return p.Opts.PublicURLs != nil || len(source.Find([]source.Value{root}, []string{source.Extension, source.ExtensionAlias}, []string{fieldPublicURLs})) > 0
+	return p.Opts.PublicURLs != nil || len(root.Find(extensionNames, []string{fieldPublicURLs})) > 0
 }
 
 // keyOf derives a default key for an API from the host and path of a public URL.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
@@ -30,27 +31,28 @@ func (p *parser) rateLimitConfig(o, ext *object, d *config.API) {
 	if !ok {
 		return
 	}
+
 	l := &config.RateLimitConfig{Domain: p.plain(v, want)}
-	d.Limits, d.Key, d.Name, d.Schemes = l, config.LimitsKey(l.Domain), l.Domain, nil
+	d.Limits = l
+	d.Key = config.LimitsKey(l.Domain)
+	d.Name = l.Domain
+	d.Schemes = nil
 	if l.Domain == "" {
 		p.Fail(v, "is empty: must be %s", want)
 	} else if len(d.Key) > config.MaxKeyBytes {
-		p.Fail(v, "is too long: must have at most %d bytes, where each byte other than a letter, digit, . or - counts as three", config.MaxKeyBytes-len(config.LimitsPrefix))
+		p.Fail(v, "is too long: must have at most %d bytes, where each byte other than a letter, digit, . or - counts as three",
+			config.MaxKeyBytes-len(config.LimitsPrefix))
 	}
 	if p.Opts.Key != "" && p.Opts.Key != d.Key {
-		p.Fail(v, "determines the name %s, not %s: don't pass a name", source.Quote(d.Key), source.Shorten(source.Quote(p.Opts.Key), source.MaxShown))
+		p.Fail(v, "determines the name %s, not %s: don't pass a name", source.Quote(d.Key), reader.Quoted(p.Opts.Key))
 	}
+
 	l.Descriptors = p.descriptors(o, nil)
 	if n := len(l.Limits()); n > config.MaxLimits {
 		p.Fail(v, "has %d limits, but the limit is %d", n-len(config.LimitSeconds), config.MaxLimits-len(config.LimitSeconds))
 	}
-	p.format(ext)
-	p.store(o, ext)
-	if ext != nil {
-		ext.take(fieldFormat)
-		ext.done(source.Extension)
-		o.take(source.Extension)
-	}
+
+	p.formatOnlyExtension(o, ext)
 	o.done("a rate limit service config")
 }
 
@@ -78,18 +80,19 @@ func (p *parser) descriptors(o *object, above []string) (list []config.Descripto
 		p.Fail(v, "is nested too deeply: a descriptor can have at most %d entries", maxDescriptorDepth)
 		return nil
 	}
+
 	seen := map[string]bool{}
 	for _, item := range v.Items() {
 		in, ok := p.object(item, `a descriptor, such as {"key":"user","rate_limit":{"unit":"minute","requests_per_unit":10}}`)
 		if !ok {
 			continue
 		}
-		one, name := p.descriptor(in, above)
+		descriptor, name := p.descriptor(in, above)
 		if seen[name] {
-			p.Fail(item, "appears twice: %s", source.Shorten(source.Quote(name), source.MaxShown))
+			p.Fail(item, "appears twice: %s", reader.Quoted(name))
 		}
 		seen[name] = true
-		list = append(list, one)
+		list = append(list, descriptor)
 	}
 	return list
 }
@@ -105,6 +108,7 @@ func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, nam
 	if v, ok := o.take("value"); ok && v.Raw != "null" {
 		d.Value = p.plain(v, "the entry's value, a string")
 	}
+
 	name = d.Key
 	if d.Value != "" {
 		name += "_" + d.Value
@@ -112,16 +116,19 @@ func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, nam
 	if len(name) > maxDescriptorBytes {
 		p.Fail(o.in, "has a key and value of %d bytes, but the limit is %d", len(name), maxDescriptorBytes)
 	}
+
 	path := append(slices.Clone(above), name)
 	shadow := o.boolean("shadow_mode", false, "true or false")
 	d.QuotaMode = o.boolean("quota_mode", false, "true or false")
-	d.DetailedMetric, d.ValueToMetric = o.boolean("detailed_metric", false, "true or false"), o.boolean("value_to_metric", false, "true or false")
+	d.DetailedMetric = o.boolean("detailed_metric", false, "true or false")
+	d.ValueToMetric = o.boolean("value_to_metric", false, "true or false")
 	d.ShareThreshold = o.boolean("share_threshold", false, "true or false")
 	if d.ShareThreshold && !strings.Contains(name, "*") {
 		v, _ := o.take("share_threshold")
 		p.Fail(v, "requires a value that contains *")
 	}
 	o.take("metadata") // informational only
+
 	if v, ok := o.take("rate_limit"); ok && v.Raw != "null" {
 		d.Limit = p.limit(v, shadow)
 		if l := d.Limit; l != nil && !l.Unlimited {
@@ -131,6 +138,7 @@ func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, nam
 			}
 		}
 	}
+
 	d.Descriptors = p.descriptors(o, path)
 	o.done("a descriptor")
 	return d, name
@@ -141,6 +149,7 @@ func (p *parser) limit(v source.Value, shadow bool) *config.DescriptorLimit {
 	if !ok {
 		return nil
 	}
+
 	l := &config.DescriptorLimit{Shadow: shadow, Unlimited: o.boolean("unlimited", false, "true or false")}
 	unit, hasUnit := o.take("unit")
 	if hasUnit {
@@ -155,12 +164,20 @@ func (p *parser) limit(v source.Value, shadow bool) *config.DescriptorLimit {
 	case !known:
 		p.InvalidValue(unit, limitUnits)
 	}
+
 	if o.has("requests_per_unit") {
 		l.Max = uint32(o.integer("requests_per_unit", 0, math.MaxUint32))
 	}
 	if v, ok := o.take("name"); ok && v.Raw != "null" {
 		l.Name = p.plain(v, "a string")
 	}
+	l.Replaces = p.replacedLimits(o, l.Name)
+	o.done("rate_limit")
+	return l
+}
+
+// replacedLimits reads the names of the limits that a limit replaces.
+func (p *parser) replacedLimits(o *object, ownName string) (names []string) {
 	for _, item := range o.array("replaces", false, `a list such as [{"name":"other"}]`) {
 		in, ok := p.object(item, `an object such as {"name":"other"}`)
 		if !ok {
@@ -171,14 +188,14 @@ func (p *parser) limit(v source.Value, shadow bool) *config.DescriptorLimit {
 			name = p.plain(v, "the name of another limit")
 		}
 		in.done("an entry of replaces")
+
 		switch name {
 		case "":
 			p.Fail(item, "does not match any limit's name")
-		case l.Name:
+		case ownName:
 			p.Fail(item, "refers to its own limit")
 		}
-		l.Replaces = append(l.Replaces, name)
+		names = append(names, name)
 	}
-	o.done("rate_limit")
-	return l
+	return names
 }
