@@ -66,7 +66,8 @@ func runBudget(ctx context.Context, program string, out io.Writer) error {
 		return err
 	}
 
-	fmt.Fprintf(out, "\nStarting %d agents that stream from a stand-in LLM provider, and share one key with --budget %s.\n", agents, budgetFlag)
+	fmt.Fprintf(out, "\nStarting %d agents that stream from a stand-in LLM provider, and share one key with --budget %s.\n",
+		agents, budgetFlag)
 	t := &team{key: key, members: members, provider: p}
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -88,16 +89,24 @@ func runBudget(ctx context.Context, program string, out io.Writer) error {
 
 // addKey creates a consumer and its key with the commands that an operator would type.
 func addKey(ctx context.Context, program string, m *member) (key string, err error) {
+	commands := [][]string{
+		{"consumers", "put", "ai", "team"},
+		{"keys", "add", "ai", "team", "--budget", budgetFlag, "--json"},
+	}
+	// The user's settings are meant for another cluster.
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "TOLLGATE_") })
+
 	var stdout []byte
-	for _, args := range [][]string{{"consumers", "put", "ai", "team"}, {"keys", "add", "ai", "team", "--budget", budgetFlag, "--json"}} {
+	for _, args := range commands {
 		var stderr bytes.Buffer
 		cmd := exec.CommandContext(ctx, program, append(args, "--admin-url", m.admin.URL)...)
-		cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "TOLLGATE_") }) // meant for another cluster
+		cmd.Env = env
 		cmd.Stderr = &stderr
 		if stdout, err = cmd.Output(); err != nil {
 			return "", fmt.Errorf("tollgate %s: %w: %s", strings.Join(args, " "), err, &stderr)
 		}
 	}
+
 	var added api.NewKey
 	err = json.Unmarshal(stdout, &added)
 	return added.Key, err
@@ -137,13 +146,16 @@ func (p *provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	w.Header().Set("Content-Type", "text/event-stream")
 	for range chunks {
-		fmt.Fprintf(w, "data: {\"choices\":[{\"index\":0,\"delta\":{\"content\":%q}}]}\n\n", strings.Repeat("and ", int(output/chunks)))
+		fmt.Fprintf(w, "data: {\"choices\":[{\"index\":0,\"delta\":{\"content\":%q}}]}\n\n",
+			strings.Repeat("and ", int(output/chunks)))
 		_ = http.NewResponseController(w).Flush() // the bill stands even if the gateway has died
 		time.Sleep(chunkInterval)
 	}
 	fmt.Fprint(w, "data: {\"choices\":[{\"index\":0,\"delta\":{},\"finish_reason\":\"stop\"}]}\n\n")
 	if request.Options.IncludeUsage {
-		fmt.Fprintf(w, "data: {\"choices\":[],\"usage\":{\"prompt_tokens\":%d,\"completion_tokens\":%d,\"total_tokens\":%d}}\n\n", input, output, input+output)
+		fmt.Fprintf(w, "data: "+
+			"{\"choices\":[],\"usage\":{\"prompt_tokens\":%d,\"completion_tokens\":%d,\"total_tokens\":%d}}\n\n",
+			input, output, input+output)
 	}
 	fmt.Fprint(w, "data: [DONE]\n\n")
 }
@@ -199,11 +211,13 @@ func (t *team) complete(ctx context.Context, client *http.Client, gateway string
 	}
 	rq.Header.Set("Authorization", "Bearer "+t.key)
 	rq.Header.Set("Content-Type", "application/json")
+
 	resp, err := client.Do(rq)
 	if err != nil {
 		return failed
 	}
 	defer resp.Body.Close()
+
 	_, err = io.Copy(io.Discard, resp.Body)
 	switch status := resp.StatusCode; {
 	case status == http.StatusOK && err == nil:
@@ -223,7 +237,8 @@ type bill struct{ spent, requests, stopped, failed int64 }
 func (b bill) report(out io.Writer) error {
 	fmt.Fprintf(out, "\n  budget   %7s\n", dollars(budget))
 	fmt.Fprintf(out, "  spent    %7s  by the provider's own tally, in %d requests\n", dollars(b.spent), b.requests)
-	fmt.Fprintf(out, "  unused   %7s  was held by the dead leader, or is too little for another request\n", dollars(max(0, budget-b.spent)))
+	fmt.Fprintf(out, "  unused   %7s  was held by the dead leader, or is too little for another request\n",
+		dollars(max(0, budget-b.spent)))
 	fmt.Fprintf(out, "  stopped  %7d  agents were told that the budget is used up\n", b.stopped)
 	fmt.Fprintf(out, "  failed   %7d  requests hit the dead node or the election\n\n", b.failed)
 	switch {

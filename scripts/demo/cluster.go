@@ -30,19 +30,30 @@ func startCluster(ctx context.Context, program, dir string) (members []*member, 
 				return members, err
 			}
 		}
-		m := &member{id: fmt.Sprintf("n%d", i+1), url: "http://" + listen, admin: &api.Client{URL: "http://" + admin, HTTP: &http.Client{Timeout: timeout}}}
-		args := []string{"node", "--id", m.id, "--data-dir", filepath.Join(dir, m.id), "--listen", listen, "--admin", admin, "--cluster", cluster,
-			"--disk-timeout", "1m"} // the nodes share a disk, so a slow write must not make the leader exit
+		m := &member{
+			id:    fmt.Sprintf("n%d", i+1),
+			url:   "http://" + listen,
+			admin: &api.Client{URL: "http://" + admin, HTTP: &http.Client{Timeout: timeout}},
+		}
+
+		args := []string{
+			"node", "--id", m.id, "--data-dir", filepath.Join(dir, m.id),
+			"--listen", listen, "--admin", admin, "--cluster", cluster,
+			"--disk-timeout", "1m", // the nodes share a disk, so a slow write must not make the leader exit
+		}
 		if i == 0 {
 			args = append(args, "--bootstrap", "--founding-wait", "10ms")
 		} else {
 			args = append(args, "--join", members[0].admin.URL)
 		}
-		if m.Process, err = process.Start(process.Command{Name: m.id, Path: program, Args: args, Log: filepath.Join(dir, m.id+".log")}); err != nil {
+
+		command := process.Command{Name: m.id, Path: program, Args: args, Log: filepath.Join(dir, m.id+".log")}
+		if m.Process, err = process.Start(command); err != nil {
 			return members, err
 		}
 		members = append(members, m)
 	}
+
 	for _, m := range members {
 		err := m.Await(ctx, timeout, "it is ready and all nodes vote", func(ctx context.Context) error {
 			status, err := m.admin.Cluster(ctx)
@@ -106,6 +117,7 @@ func (c *crash) killLeader(ctx context.Context, members []*member) (leader *memb
 	case <-ctx.Done():
 		return nil, fmt.Errorf("the load did not get halfway: %w", ctx.Err())
 	}
+
 	err = members[0].Await(ctx, timeout, "it knows the leader", func(ctx context.Context) error {
 		status, err := members[0].admin.Cluster(ctx)
 		i := slices.IndexFunc(members, func(m *member) bool { return m.id == status.Leader })

@@ -47,7 +47,8 @@ func runFailover(ctx context.Context, program string, out io.Writer) error {
 		return err
 	}
 
-	fmt.Fprintf(out, "\nSending load from %d clients to %d node processes that share a limit of %d requests per hour.\n", clients, nodes, limit)
+	fmt.Fprintf(out, "\nSending load from %d clients to %d node processes that share a limit of %d requests per hour.\n",
+		clients, nodes, limit)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
@@ -143,7 +144,8 @@ func (r result) report(out io.Writer) error {
 	case r.admitted > limit:
 		return fmt.Errorf("%d requests were admitted over the limit", r.admitted-limit)
 	case lost > r.writtenOff+r.failed:
-		return fmt.Errorf("requests were rejected too early: %d units went unused, but only %d were leased to a dead node", lost, r.writtenOff)
+		return fmt.Errorf("requests were rejected too early: %d units went unused, but only %d were leased to a dead node",
+			lost, r.writtenOff)
 	}
 	fmt.Fprintln(out, "OK: no request was admitted over the limit.")
 	return nil

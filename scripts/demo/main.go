@@ -72,8 +72,14 @@ func run(ctx context.Context, program string, out io.Writer) (err error) {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	log := filepath.Join(dir, "log")
-	p, err := process.Start(process.Command{Name: "tollgate dev", Path: program, Args: []string{"dev", "--demo", "--nodes", fmt.Sprint(nodes)}, Log: log})
+	p, err := process.Start(process.Command{
+		Name: "tollgate dev",
+		Path: program,
+		Args: []string{"dev", "--demo", "--nodes", fmt.Sprint(nodes)},
+		Log:  log,
+	})
 	if err != nil {
 		return err
 	}
@@ -82,6 +88,7 @@ func run(ctx context.Context, program string, out io.Writer) (err error) {
 		defer cancel()
 		err = errors.Join(err, p.Stop(stop))
 	}()
+
 	urls := map[demoAPI][]string{}
 	err = p.Await(ctx, timeout, "the demo APIs are live", func(context.Context) error {
 		text, err := os.ReadFile(log)
@@ -96,8 +103,11 @@ func run(ctx context.Context, program string, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	client := &http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}} // Go may retry a request on a reused connection
-	fmt.Fprintf(out, "Sending %d requests, round-robin across %d nodes, to each demo API (limit: %d per minute).\n", 2*quota, nodes, quota)
+
+	// Go may retry a request on a reused connection.
+	client := &http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}}
+	fmt.Fprintf(out, "Sending %d requests, round-robin across %d nodes, to each demo API (limit: %d per minute).\n",
+		2*quota, nodes, quota)
 	for _, a := range apis {
 		for i := range 2 * quota {
 			url := urls[a][i%nodes]
@@ -105,7 +115,8 @@ func run(ctx context.Context, program string, out io.Writer) (err error) {
 				return fmt.Errorf("%s: %w", url, err)
 			}
 		}
-		fmt.Fprintf(out, "OK: %s admitted exactly %d, and rejected the rest with HTTP %d (error %d).\n", a.path, quota, a.rejection, quotaExceeded)
+		fmt.Fprintf(out, "OK: %s admitted exactly %d, and rejected the rest with HTTP %d (error %d).\n",
+			a.path, quota, a.rejection, quotaExceeded)
 	}
 	return nil
 }
@@ -125,18 +136,23 @@ func (a demoAPI) call(ctx context.Context, client *http.Client, url string, numb
 	if err != nil {
 		return err
 	}
+
 	var backend struct {
 		Request int `json:"request"` // requests that the backend has received
 	}
+	reachedOnce := json.Unmarshal(body, &backend) == nil && backend.Request == a.earlier+number
+
 	switch admitted := number <= quota; {
-	case admitted && resp.StatusCode == http.StatusOK && json.Unmarshal(body, &backend) == nil && backend.Request == a.earlier+number:
+	case admitted && resp.StatusCode == http.StatusOK && reachedOnce:
 		return nil
 	case !admitted && resp.StatusCode == a.rejection && errorCode(body) == quotaExceeded:
 		return nil
 	case admitted:
-		return fmt.Errorf("request %d is within the quota and must reach the backend once, but got %s: %s", number, resp.Status, body)
+		return fmt.Errorf("request %d is within the quota and must reach the backend once, but got %s: %s",
+			number, resp.Status, body)
 	}
-	return fmt.Errorf("request %d is beyond the quota of %d and must be rejected with error %d, but got %s: %s", number, quota, quotaExceeded, resp.Status, body)
+	return fmt.Errorf("request %d is beyond the quota of %d and must be rejected with error %d, but got %s: %s",
+		number, quota, quotaExceeded, resp.Status, body)
 }
 
 // errorCode returns the code in an error response, which has either an RFC 9457 body or a TOAST one.

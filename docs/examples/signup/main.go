@@ -56,7 +56,12 @@ func main() {
 	mux.Handle("POST /keys/{prefix}/rotate", forUser(rotateKey))
 	mux.Handle("DELETE /keys/{prefix}", forUser(deleteKey))
 	mux.Handle("POST /payments", handler(creditPayment))
-	server := &http.Server{Addr: cmp.Or(os.Getenv("LISTEN"), "127.0.0.1:8080"), Handler: mux, ReadTimeout: 10 * time.Second, WriteTimeout: 30 * time.Second}
+	server := &http.Server{
+		Addr:         cmp.Or(os.Getenv("LISTEN"), "127.0.0.1:8080"),
+		Handler:      mux,
+		ReadTimeout:  10 * time.Second,
+		WriteTimeout: 30 * time.Second,
+	}
 	log.Fatal(server.ListenAndServe())
 }
 
@@ -95,7 +100,10 @@ func addKey(r *http.Request, consumer string) (any, error) {
 // rotateKey replaces a key, which keeps working for a day so that the user has time to deploy the new one.
 func rotateKey(r *http.Request, consumer string) (any, error) {
 	var added key
-	err := admin(r, http.MethodPost, consumer+"/keys/rotate", map[string]string{"key": r.PathValue("prefix"), "overlap": "1d"}, &added)
+	err := admin(r, http.MethodPost, consumer+"/keys/rotate", map[string]string{
+		"key":     r.PathValue("prefix"),
+		"overlap": "1d",
+	}, &added)
 	return added, err
 }
 
@@ -110,6 +118,7 @@ func creditPayment(r *http.Request) (any, error) {
 	if err != nil || !isSignedWebhook(r.Header, body) {
 		return nil, &failure{http.StatusUnauthorized, "invalid or outdated signature"}
 	}
+
 	var event struct {
 		Type, Payment, User string
 		Units               int64
@@ -123,8 +132,12 @@ func creditPayment(r *http.Request) (any, error) {
 	if event.Payment == "" || event.Units <= 0 || !userID.MatchString(event.User) {
 		return nil, &failure{http.StatusBadRequest, "the event needs a payment, a user and a positive number of units"}
 	}
+
 	var topUp struct{ Repeated bool }
-	err = admin(r, http.MethodPost, consumerPath(event.User)+"/balance?withoutTopUps=true", map[string]any{"id": event.Payment, "amount": event.Units}, &topUp)
+	err = admin(r, http.MethodPost, consumerPath(event.User)+"/balance?withoutTopUps=true", map[string]any{
+		"id":     event.Payment,
+		"amount": event.Units,
+	}, &topUp)
 	return map[string]bool{"credited": !topUp.Repeated}, err
 }
 
@@ -249,11 +262,13 @@ func admin(r *http.Request, method, path string, body, result any) error {
 	if method == http.MethodPut { // this service creates consumers, but never changes them
 		request.Header.Set("If-None-Match", "*")
 	}
+
 	response, err := client.Do(request)
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
+
 	text, err := io.ReadAll(response.Body)
 	switch status := response.StatusCode; {
 	case err != nil, status == http.StatusOK && result == nil:

@@ -178,11 +178,13 @@ func (s *surface) follow(owner string, t types.Type) {
 		for argument := range t.TypeArgs().Types() {
 			s.follow(owner, argument)
 		}
+
 	case *types.Map:
 		s.follow(owner, t.Key())
 		s.follow(owner, t.Elem())
 	case interface{ Elem() types.Type }: // a pointer, slice, array or channel
 		s.follow(owner, t.Elem())
+
 	case *types.Signature:
 		s.follow(owner, t.Params())
 		s.follow(owner, t.Results())
@@ -190,6 +192,7 @@ func (s *surface) follow(owner string, t types.Type) {
 		for variable := range t.Variables() {
 			s.follow(owner, variable.Type())
 		}
+
 	case *types.Struct:
 		for field := range t.Fields() {
 			if field.Embedded() {

@@ -110,19 +110,22 @@ func check(packages []goPackage) (bad []string) {
 		from := strings.TrimPrefix(p.ImportPath, module)
 		for _, imp := range p.Imports {
 			to, ours := strings.CutPrefix(imp, module)
-			few, isNarrow := narrow[from]
+			permitted, isNarrow := narrow[from]
 			switch {
-			case isNarrow && ours && !slices.Contains(few, to):
-				bad = append(bad, fmt.Sprintf("%s imports %s: within this module, it may import only %v", from, imp, few))
+			case isNarrow && ours && !slices.Contains(permitted, to):
+				bad = append(bad, fmt.Sprintf("%s imports %s: within this module, it may import only %v", from, imp, permitted))
 			case from != raftPackage && strings.Contains(imp, "hashicorp/raft"):
 				bad = append(bad, fmt.Sprintf("%s imports %s: only %s may import Raft", from, imp, raftPackage))
 			case ours && !mayImport(from, to):
 				bad = append(bad, fmt.Sprintf("%s imports %s: %s may import only %v", from, to, layer(from), allowed[layer(from)]))
 			}
 		}
+
 		for _, imp := range append(p.TestImports, p.XTestImports...) {
-			if to, ours := strings.CutPrefix(imp, module); ours && layer(from) != "node" && layer(to) != "node" && !mayImport(from, to) {
-				bad = append(bad, fmt.Sprintf("a test of %s imports %s: %s may import only %v and node", from, to, layer(from), allowed[layer(from)]))
+			to, ours := strings.CutPrefix(imp, module)
+			if ours && layer(from) != "node" && layer(to) != "node" && !mayImport(from, to) {
+				bad = append(bad, fmt.Sprintf("a test of %s imports %s: %s may import only %v and node",
+					from, to, layer(from), allowed[layer(from)]))
 			}
 		}
 	}

@@ -109,7 +109,7 @@ func check(files fs.FS, names []string) ([]string, error) {
 			return nil, err
 		}
 		for _, piece := range pieces {
-			if err := c.look(name, piece); err != nil {
+			if err := c.checkExcerpt(name, piece); err != nil {
 				return nil, err
 			}
 		}
@@ -117,18 +117,19 @@ func check(files fs.FS, names []string) ([]string, error) {
 	return c.bad, nil
 }
 
-// look checks one excerpt.
-func (c *checker) look(name string, piece text) error {
+// checkExcerpt checks one excerpt.
+func (c *checker) checkExcerpt(name string, piece text) error {
 	fail := func(at int, format string, args ...any) {
 		line := piece.line + strings.Count(piece.text[:at], "\n")
 		c.bad = append(c.bad, fmt.Sprintf("%s:%d: ", name, line)+fmt.Sprintf(format, args...))
 	}
+	if path.Ext(name) == ".md" {
+		c.checkLinks(name, piece.text, fail)
+		return c.checkNames(name, piece.text, fail)
+	}
+
 	// Replacing newlines with spaces preserves offsets.
 	flat := strings.ReplaceAll(piece.text, "\n", " ")
-	if path.Ext(name) == ".md" {
-		c.lookLinks(name, piece.text, fail)
-		return c.lookNames(name, piece.text, fail)
-	}
 	for _, m := range document.FindAllStringIndex(flat, -1) {
 		file := flat[m[0]:m[1]]
 		if m[0] > 0 && (strings.ContainsRune("/*$", rune(flat[m[0]-1])) || strings.Contains(flat[max(0, m[0]-8):m[0]], "://")) {
@@ -141,13 +142,14 @@ func (c *checker) look(name string, piece text) error {
 	return nil
 }
 
-// lookLinks checks a page's relative links.
-func (c *checker) lookLinks(name, page string, fail func(int, string, ...any)) {
+// checkLinks checks a page's relative links.
+func (c *checker) checkLinks(name, page string, fail func(int, string, ...any)) {
 	for _, m := range link.FindAllStringSubmatchIndex(page, -1) {
 		target, anchor, _ := strings.Cut(page[m[2]:m[3]], "#")
 		if strings.Contains(target, "://") || strings.HasPrefix(target, "mailto:") {
 			continue
 		}
+
 		file := name
 		if target != "" {
 			file = path.Join(path.Dir(name), target)
@@ -156,6 +158,7 @@ func (c *checker) lookLinks(name, page string, fail func(int, string, ...any)) {
 			fail(m[0], "there is no %s", file)
 			continue
 		}
+
 		if anchor == "" || path.Ext(file) != ".md" {
 			continue
 		}
@@ -196,8 +199,10 @@ func declaredIn(files fs.FS, names []string) (declarations, error) {
 
 func (d declarations) addFile(file *ast.File) {
 	add := func(name string) {
-		d[name], d[file.Name.Name+"."+name] = true, true
+		d[name] = true
+		d[file.Name.Name+"."+name] = true
 	}
+
 	for _, decl := range file.Decls {
 		switch decl := decl.(type) {
 		case *ast.FuncDecl:
@@ -226,15 +231,15 @@ func receiver(f *ast.FuncDecl) string {
 	if f.Recv == nil {
 		return ""
 	}
-	of := f.Recv.List[0].Type
+	typ := f.Recv.List[0].Type
 	for {
-		switch t := of.(type) {
+		switch t := typ.(type) {
 		case *ast.StarExpr:
-			of = t.X
+			typ = t.X
 		case *ast.IndexExpr: // a generic type
-			of = t.X
+			typ = t.X
 		case *ast.IndexListExpr:
-			of = t.X
+			typ = t.X
 		case *ast.Ident:
 			return t.Name + "."
 		default:
@@ -244,9 +249,9 @@ func receiver(f *ast.FuncDecl) string {
 }
 
 // members returns the fields of a struct, or the methods of an interface.
-func members(of ast.Expr) (names []string) {
+func members(typ ast.Expr) (names []string) {
 	var list *ast.FieldList
-	switch t := of.(type) {
+	switch t := typ.(type) {
 	case *ast.StructType:
 		list = t.Fields
 	case *ast.InterfaceType:
@@ -254,6 +259,7 @@ func members(of ast.Expr) (names []string) {
 	default:
 		return nil
 	}
+
 	for _, field := range list.List {
 		for _, name := range field.Names {
 			names = append(names, name.Name)
@@ -293,10 +299,10 @@ var (
 	filePath  = regexp.MustCompile(`^[\w.-]+(/[\w.-]+)+/?$`)
 )
 
-// lookNames checks the Go identifiers, files and packages that a page mentions. In a guide, every name must
+// checkNames checks the Go identifiers, files and packages that a page mentions. In a guide, every name must
 // exist. Design documents also mention data files and protocol terms, so in those it only checks names that are
 // clearly Go identifiers.
-func (c *checker) lookNames(name, page string, fail func(int, string, ...any)) error {
+func (c *checker) checkNames(name, page string, fail func(int, string, ...any)) error {
 	for _, m := range linkedCode.FindAllStringSubmatchIndex(page, -1) {
 		file := path.Join(path.Dir(name), page[m[4]:m[5]])
 		declared, err := declaredIn(c.files, []string{file})
@@ -307,16 +313,20 @@ func (c *checker) lookNames(name, page string, fail func(int, string, ...any)) e
 			fail(m[0], "%s does not declare %s", file, symbol)
 		}
 	}
+
 	isGuide := slices.Contains(guides, name)
 	if !isGuide && path.Base(name) != "DESIGN.md" {
 		return nil
 	}
 	for _, m := range code.FindAllStringIndex(page, -1) {
 		text := strings.Trim(page[m[0]:m[1]], "`")
-		isGo := qualified.MatchString(text) && text != strings.ToLower(text) || isGuide && identifier.MatchString(text)
-		if !isGo && !(isGuide && filePath.MatchString(text)) || c.exists(text) || c.exists(path.Join(path.Dir(name), text)) {
+		isQualified := qualified.MatchString(text) && text != strings.ToLower(text)
+		isGuideName := isGuide && (identifier.MatchString(text) || filePath.MatchString(text))
+		mustExist := isQualified || isGuideName
+		if !mustExist || c.exists(text) || c.exists(path.Join(path.Dir(name), text)) {
 			continue
 		}
+
 		if c.declared == nil {
 			all, err := declaredIn(c.files, c.names)
 			if err != nil {

@@ -32,5 +32,5 @@ func isIdiomatic(s ast.Stmt) bool {
 		return false
 	}
 	last, ok := assign.Lhs[len(assign.Lhs)-1].(*ast.Ident)
-	return assign.Tok == token.DEFINE || ok && (last.Name == "err" || last.Name == "ok")
+	return assign.Tok == token.DEFINE || (ok && (last.Name == "err" || last.Name == "ok"))
 }

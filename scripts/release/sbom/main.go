@@ -51,6 +51,7 @@ func write(out io.Writer, version string, files []string) error {
 		if release.Name == "" {
 			release = newComponent("application", info.Main.Path, version)
 		}
+
 		goVersion, _, _ := strings.Cut(strings.TrimPrefix(info.GoVersion, "go"), " ")
 		parts := []component{newComponent("library", "stdlib", goVersion)}
 		for _, module := range info.Deps {
@@ -66,11 +67,13 @@ func write(out io.Writer, version string, files []string) error {
 			modules[part.Ref] = part
 		}
 	}
+
 	refs := slices.Sorted(maps.Keys(modules))
 	components := make([]component, len(refs))
 	for i, ref := range refs {
 		components[i] = modules[ref]
 	}
+
 	encoder := json.NewEncoder(out)
 	encoder.SetIndent("", "  ")
 	return encoder.Encode(map[string]any{

@@ -48,6 +48,7 @@ func Run(t *testing.T, mutants []Mutant) {
 			}
 		})
 	}
+
 	for _, m := range mutants {
 		t.Run(m.Name, func(t *testing.T) {
 			sources, err := m.sources()
@@ -57,6 +58,7 @@ func Run(t *testing.T, mutants []Mutant) {
 			if testing.Short() {
 				return
 			}
+
 			t.Parallel()
 			m.Search.only(m.Search.From).WantPass(t)
 			digest := m.digest(sources)
@@ -118,6 +120,7 @@ func build(t *testing.T, sources map[string]string) string {
 	}
 	overlayFile, binary := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "mutant.test")
 	write(t, overlayFile, raw)
+
 	// Most mutants are detected within a few seeds, so the build costs more than the search. Leaving out inlining
 	// and debug information makes it a third cheaper. Other modules keep their flags, and so stay cached.
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-o", binary, "-vet=off", "-overlay", overlayFile,

@@ -34,7 +34,12 @@ func (s Search) only(seed uint64) Search {
 }
 
 func (s Search) args() []string {
-	return append([]string{"-test.run", "^" + s.Test + "$", "-seed", fmt.Sprint(s.From), cmp.Or(s.SeedsFlag, "-seeds"), fmt.Sprint(s.Seeds)}, s.Flags...)
+	args := []string{
+		"-test.run", "^" + s.Test + "$",
+		"-seed", fmt.Sprint(s.From),
+		cmp.Or(s.SeedsFlag, "-seeds"), fmt.Sprint(s.Seeds),
+	}
+	return append(args, s.Flags...)
 }
 
 // run runs the search in a test binary, and returns its output.

@@ -57,18 +57,21 @@ func Start(t testing.TB, life time.Duration, external ...[2]string) *CA {
 	if os.Getenv("NODETEST_LOG") != "" {
 		logger = log.New(os.Stderr, "pebble ", 0)
 	}
+
 	store := db.NewMemoryStore()
 	for _, account := range external {
 		if err := store.AddExternalAccountKeyByID(account[0], account[1]); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	profiles := map[string]ca.Profile{"default": {ValidityPeriod: uint64(life.Seconds())}}
 	signer := ca.New(logger, store, "", "ecdsa", 0, 1, profiles)
 	a.Roots.AddCert(signer.GetRootCert(0).Cert)
 	validator := va.New(logger, a.HTTP.port(), a.TLS.port(), false, resolver(t), store)
 	front := wfe.New(logger, store, validator, signer, []string{"pebble.test"}, false, len(external) > 0, 1, 1)
 	handler := front.Handler()
+
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if a.Fails.Load() {
 			w.Header().Set("Content-Type", "application/problem+json")
@@ -76,6 +79,7 @@ func Start(t testing.TB, life time.Duration, external ...[2]string) *CA {
 			_, _ = io.WriteString(w, `{"type":"urn:ietf:params:acme:error:serverInternal","detail":"down for a test"}`)
 			return
 		}
+
 		response := &status{ResponseWriter: w}
 		handler.ServeHTTP(response, r)
 		switch {
@@ -87,6 +91,7 @@ func Start(t testing.TB, life time.Duration, external ...[2]string) *CA {
 		}
 	}))
 	t.Cleanup(server.Close)
+
 	a.URL = server.URL + wfe.DirectoryPath
 	a.RootFile = filepath.Join(t.TempDir(), "ca.pem")
 	root := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
@@ -114,14 +119,19 @@ func resolver(t testing.TB) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	server := &dns.Server{Listener: ln, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
 		response := new(dns.Msg)
 		response.SetReply(question)
 		if q := question.Question[0]; q.Qtype == dns.TypeA {
-			response.Answer = append(response.Answer, &dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 1}, A: net.IPv4(127, 0, 0, 1)})
+			response.Answer = append(response.Answer, &dns.A{
+				Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 1},
+				A:   net.IPv4(127, 0, 0, 1),
+			})
 		}
 		_ = w.WriteMsg(response)
 	})}
+
 	go func() { _ = server.ActivateAndServe() }() // until Shutdown
 	t.Cleanup(func() { _ = server.Shutdown() })
 	return ln.Addr().String()
@@ -184,6 +194,7 @@ func (b *Balancer) pass(client net.Conn) {
 	if before != nil {
 		before()
 	}
+
 	rand.Shuffle(len(to), func(i, j int) { to[i], to[j] = to[j], to[i] })
 	for _, address := range to {
 		node, err := net.Dial("tcp", address)

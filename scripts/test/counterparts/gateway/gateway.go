@@ -55,6 +55,7 @@ func Start(t *testing.T, cfg proxy.Config, document string) *Gateway {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	g := &Gateway{Proxy: p, Addr: ln.Addr().String(), t: t}
 	g.Deploy(document)
 	p.SetOpen(true)
@@ -90,5 +91,8 @@ func Certificate(t *testing.T) (server, client *tls.Config) {
 	defer backed.Close()
 	pool := x509.NewCertPool()
 	pool.AddCert(backed.Certificate())
-	return &tls.Config{Certificates: backed.TLS.Certificates, NextProtos: []string{"h2", "http/1.1"}}, &tls.Config{RootCAs: pool, ServerName: "example.com"}
+	return &tls.Config{
+		Certificates: backed.TLS.Certificates,
+		NextProtos:   []string{"h2", "http/1.1"},
+	}, &tls.Config{RootCAs: pool, ServerName: "example.com"}
 }

@@ -58,6 +58,7 @@ func Start(t testing.TB) *Provider {
 	ln := p.listen()
 	p.addr = ln.Addr().String()
 	p.Issuer = "http://" + p.addr + "/"
+
 	p.keys.Storage = storage.NewStorage(storage.NewUserStore(p.Issuer))
 	router := exampleop.SetupServer(p.Issuer, p.keys, slog.New(slog.DiscardHandler), false)
 	p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -68,6 +69,7 @@ func Start(t testing.TB) *Provider {
 		r.URL.Path = strings.Replace(r.URL.Path, "//", "/", 1)
 		router.ServeHTTP(w, r)
 	})
+
 	p.serve(ln)
 	t.Cleanup(p.Stop)
 	return p
@@ -162,8 +164,8 @@ func (k *keys) SignatureAlgorithms(context.Context) ([]jose.SignatureAlgorithm, 
 func (k *keys) KeySet(context.Context) (all []op.Key, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, one := range k.list {
-		all = append(all, public{one})
+	for _, entry := range k.list {
+		all = append(all, public{entry})
 	}
 	return all, nil
 }
