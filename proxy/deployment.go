@@ -177,7 +177,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, previous *liv
 		return nil, fmt.Errorf("%s: %w", config.PluginErrors, err)
 	}
 
-	apiBackends := newBackends(p, api.key) // d is nil once an error has been returned
+	apiBackends := newBackends(p, api.key) // api is nil once an error has been returned
 	api.backends = apiBackends
 	var before *backends
 	if previous != nil {

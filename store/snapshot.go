@@ -161,14 +161,14 @@ func decodeState(b []byte) (state, error) {
 		}
 	}
 
-	const maxPartBytes = math.MaxInt32 // a sanity check that real lengths never reach
+	const maxLength = math.MaxInt32 // a sanity check that real lengths never reach
 	s.applied = r.Uint("applied", 0, math.MaxUint64)
 	s.clusterID = r.String("cluster ID", 0, maxAddressBytes)
 	if s.level >= Level3 {
 		s.generation = r.Uint("generation", 0, math.MaxUint64)
 	}
 
-	for range r.Uint("number of members", 0, maxPartBytes) {
+	for range r.Uint("number of members", 0, maxLength) {
 		m := Member{
 			ID:           r.String("ID", 0, maxAddressBytes),
 			AdminAddress: r.String("admin address", 0, maxAddressBytes),
@@ -185,7 +185,7 @@ func decodeState(b []byte) (state, error) {
 		if s.level < since {
 			return nil
 		}
-		return r.Bytes(name, 0, maxPartBytes)
+		return r.Bytes(name, 0, maxLength)
 	}
 	entries := part("catalogue", Level1)
 	quotas := part("quotas", Level1)

@@ -314,7 +314,7 @@ func (a *applyAttempt) check(now *catalog.State) (*catalog.State, error) {
 		i, declared := a.declared[c.Key]
 		switch {
 		case denied[c.Key] != nil:
-		case catalog.IsConflict(c.Err):
+		case catalog.IsDeployConflict(c.Err):
 			a.reject(c.Key, a.conflict(a.documents[i].doc, c.Err))
 		case declared && a.documents[i].conditional:
 			a.reject(c.Key, staleDraft(c.Key))

@@ -152,8 +152,8 @@ func (s *server) checkAdjustmentUnit(r *request, stated statedUnit, t quota.Targ
 // balanceAmount matches the amounts in the state machine's rejections of a top-up or a deletion.
 var balanceAmount = regexp.MustCompile(`(free balance of |" has )(\d+)( free)?( units)?`)
 
-// inUnitOf rewrites a rejection that concerns a product's balances, if those are in dollars. The state machine doesn't know
-// units, and only its text reaches a follower.
+// inUnitOf rewrites a rejection that concerns a product's balances, if those are in dollars. The state machine
+// doesn't know units, and the amounts reach a follower only as text.
 func (s *server) inUnitOf(r *request, product string, err error) error {
 	rejected, ok := errors.AsType[*Rejection](err)
 	if !ok || rejected.Class != errclass.Balance || s.Control.Units(r.Context()).OfCost(product) == config.Plain {
@@ -166,7 +166,7 @@ func (s *server) inUnitOf(r *request, product string, err error) error {
 		return m[1] + config.FormatDollars(units) + m[3]
 	}
 	message := balanceAmount.ReplaceAllStringFunc(rejected.Message, inDollars)
-	return &Rejection{Conflict: rejected.Conflict, Message: message}
+	return &Rejection{Conflict: rejected.Conflict, Message: message, Class: rejected.Class}
 }
 
 // addUsageUnits sets the units of a usage report that sums the given limits.

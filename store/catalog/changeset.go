@@ -159,8 +159,8 @@ func (e *ConflictError) Class() errclass.Class { return errclass.Conflict }
 // Unwrap returns the marked error.
 func (e *ConflictError) Unwrap() error { return e.Err }
 
-// IsConflict reports whether err is a ConflictError, or rejects a deploy because of another live API or product.
-func IsConflict(err error) bool {
+// IsDeployConflict reports whether err is a ConflictError, or rejects a deploy because of another live API or product.
+func IsDeployConflict(err error) bool {
 	var marked *ConflictError
 	var taken *URLTakenError
 	var named *NameTakenError
