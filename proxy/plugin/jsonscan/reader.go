@@ -10,20 +10,22 @@ import (
 type Reader struct {
 	scanner scanner
 	events  bool
-	line    line
+	line    lineState
 	// matched is how many bytes of the field name "data" the current line has matched. It is negative while the
-	// stream may still start with a byte order mark. mark is how many bytes of lastEvent the event's data has
-	// matched.
-	matched, mark int
-	// The after flag is set after a CR, so that a following LF is skipped.
-	after, done bool
+	// stream may still start with a byte order mark.
+	matched int
+	// doneMatched is how many bytes of lastEvent the event's data has matched, or -1 after a mismatch.
+	doneMatched int
+	// afterCR is set after a CR, so that a following LF is skipped.
+	afterCR bool
+	done    bool
 }
 
-// line is the position within a line of an event stream.
-type line uint8
+// lineState is the position within a line of an event stream.
+type lineState uint8
 
 const (
-	fieldName line = iota
+	fieldName lineState = iota
 	beforeData
 	fieldData
 	otherField
@@ -39,7 +41,13 @@ const (
 // events with JSON data.
 func (r *Reader) Start(spec *Spec, events bool) {
 	r.scanner.start(spec)
-	r.events, r.line, r.matched, r.mark, r.after, r.done = events, fieldName, -len(orderMark), 0, false, false
+
+	r.events = events
+	r.line = fieldName
+	r.matched = -len(orderMark)
+	r.doneMatched = 0
+	r.afterCR = false
+	r.done = false
 }
 
 // Write scans the next bytes of the body, which may be split anywhere. It doesn't retain p.
@@ -48,39 +56,43 @@ func (r *Reader) Write(p []byte) {
 		r.scanner.write(p)
 		return
 	}
+
 	for len(p) > 0 {
 		switch r.line {
 		case fieldName:
-			if r.name(p[0]) {
+			if r.readFieldName(p[0]) {
 				p = p[1:]
 			}
 		case beforeData:
-			r.line, r.mark = fieldData, 0
+			r.line = fieldData
+			r.doneMatched = 0
 			if p[0] == ' ' {
 				p = p[1:]
 			}
 		default:
-			p = p[r.rest(p):]
+			p = p[r.readRestOfLine(p):]
 		}
 	}
 }
 
-// name processes one byte of an event's field name, and reports whether it consumed it.
-func (r *Reader) name(c byte) bool {
-	after := r.after
-	r.after = false
+// readFieldName processes one byte of an event's field name, and reports whether it consumed it.
+func (r *Reader) readFieldName(c byte) bool {
+	afterCR := r.afterCR
+	r.afterCR = false
+
 	switch {
 	case r.matched < 0 && c == orderMark[len(orderMark)+r.matched]:
 		r.matched++
 	case r.matched == -len(orderMark):
 		r.matched = 0
 		return false
-	case c == '\n' && after:
+	case c == '\n' && afterCR:
 	case c == '\n' || c == '\r':
 		if r.matched == 0 { // an empty line ends the event
 			r.scanner.endValue()
 		}
-		r.matched, r.after = 0, c == '\r'
+		r.matched = 0
+		r.afterCR = c == '\r'
 	case 0 <= r.matched && r.matched < len(dataName) && c == dataName[r.matched]:
 		r.matched++
 	case r.matched == len(dataName) && c == ':':
@@ -93,8 +105,8 @@ func (r *Reader) name(c byte) bool {
 
 var lineEnd = []byte{'\n'}
 
-// rest consumes the available part of a line after its field name, and returns its length.
-func (r *Reader) rest(p []byte) int {
+// readRestOfLine consumes the available part of a line after its field name, and returns its length.
+func (r *Reader) readRestOfLine(p []byte) int {
 	end := bytes.IndexByte(p, '\n')
 	if end < 0 {
 		end = len(p)
@@ -102,32 +114,37 @@ func (r *Reader) rest(p []byte) int {
 	if cr := bytes.IndexByte(p[:end], '\r'); cr >= 0 {
 		end = cr
 	}
+
 	if r.line == fieldData {
-		r.see(p[:end])
+		r.matchDone(p[:end])
 		r.scanner.write(p[:end])
 	}
 	if end == len(p) {
 		return end
 	}
+
 	if r.line == fieldData {
 		r.scanner.write(lineEnd)
 	}
-	r.line, r.matched, r.after = fieldName, 0, p[end] == '\r'
+	r.line = fieldName
+	r.matched = 0
+	r.afterCR = p[end] == '\r'
 	return end + 1
 }
 
-// see looks for the final event of an OpenAI stream.
-func (r *Reader) see(data []byte) {
+// matchDone looks for the final event of an OpenAI stream.
+func (r *Reader) matchDone(data []byte) {
 	for _, c := range data {
-		if r.mark < 0 || r.mark == len(lastEvent) {
+		if r.doneMatched < 0 || r.doneMatched == len(lastEvent) {
 			return
 		}
-		if c != lastEvent[r.mark] {
-			r.mark = -1
+		if c != lastEvent[r.doneMatched] {
+			r.doneMatched = -1
 			return
 		}
-		r.mark++
-		if r.mark == len(lastEvent) {
+
+		r.doneMatched++
+		if r.doneMatched == len(lastEvent) {
 			r.done = true
 		}
 	}
@@ -145,7 +162,7 @@ func (r *Reader) Number(i int) (n Number, ok bool) {
 
 // Ambiguous reports whether a backend might read a different string than Text returns. This can happen if the
 // field is repeated, is spelled in a different case, or has a value that is empty, too long or not a string.
-func (r *Reader) Ambiguous() bool { return r.scanner.unclear }
+func (r *Reader) Ambiguous() bool { return r.scanner.ambiguous }
 
 // Foreign reports whether a request body is something other than plain JSON, such as a form, UTF-16 or JSON
 // with comments. In such a body, a backend might find fields that the Reader has missed. Foreign only checks
@@ -155,8 +172,8 @@ func (r *Reader) Foreign() bool { return r.scanner.foreign }
 // Text returns the last string found, if any. It is valid until the next Start.
 func (r *Reader) Text() []byte { return r.scanner.text.bytes() }
 
-// name decodes a JSON string byte by byte. Strings longer than MaxText are discarded.
-type name struct {
+// stringDecoder decodes a JSON string byte by byte. Strings longer than MaxText are discarded.
+type stringDecoder struct {
 	text   [MaxText + utf8.UTFMax]byte
 	length int
 	// escaped is true after a backslash, and digits counts the hex digits still expected after \u.
@@ -166,10 +183,15 @@ type name struct {
 	high    rune // a pending high surrogate, or 0
 }
 
-func (n *name) reset() { n.length, n.escaped, n.digits, n.high = 0, false, 0, 0 }
+func (n *stringDecoder) reset() {
+	n.length = 0
+	n.escaped = false
+	n.digits = 0
+	n.high = 0
+}
 
 // bytes returns the string, or nil if it is too long.
-func (n *name) bytes() []byte {
+func (n *stringDecoder) bytes() []byte {
 	if n.length > MaxText {
 		return nil
 	}
@@ -177,7 +199,7 @@ func (n *name) bytes() []byte {
 }
 
 // add processes a byte after the opening quote, and reports whether it was the closing quote.
-func (n *name) add(c byte) (ended bool) {
+func (n *stringDecoder) add(c byte) (ended bool) {
 	switch {
 	case n.digits > 0:
 		n.unit = n.unit<<4 | hex(c)
@@ -188,7 +210,8 @@ func (n *name) add(c byte) (ended bool) {
 	case n.escaped:
 		n.escaped = false
 		if c == 'u' {
-			n.digits, n.unit = 4, 0
+			n.digits = 4
+			n.unit = 0
 		} else {
 			n.put(unescaped(c))
 		}
@@ -203,7 +226,7 @@ func (n *name) add(c byte) (ended bool) {
 	return false
 }
 
-func (n *name) put(c byte) {
+func (n *stringDecoder) put(c byte) {
 	n.endPair()
 	if n.length <= MaxText {
 		n.text[n.length] = c
@@ -211,14 +234,14 @@ func (n *name) put(c byte) {
 	}
 }
 
-func (n *name) putRune(r rune) {
+func (n *stringDecoder) putRune(r rune) {
 	if n.length <= MaxText {
 		n.length += utf8.EncodeRune(n.text[n.length:], r)
 	}
 }
 
 // putUnit appends a UTF-16 code unit.
-func (n *name) putUnit(u rune) {
+func (n *stringDecoder) putUnit(u rune) {
 	if n.high != 0 {
 		if r := utf16.DecodeRune(n.high, u); r != utf8.RuneError {
 			n.high = 0
@@ -227,6 +250,7 @@ func (n *name) putUnit(u rune) {
 		}
 		n.endPair()
 	}
+
 	if utf16.IsSurrogate(u) && u < 0xdc00 {
 		n.high = u
 		return
@@ -235,7 +259,7 @@ func (n *name) putUnit(u rune) {
 }
 
 // endPair replaces an unpaired high surrogate.
-func (n *name) endPair() {
+func (n *stringDecoder) endPair() {
 	if n.high != 0 {
 		n.high = 0
 		n.putRune(utf8.RuneError)

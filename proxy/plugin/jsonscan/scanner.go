@@ -13,14 +13,14 @@ type scanner struct {
 	// The values found so far.
 	numbers [MaxNumbers]Number
 	found   [MaxNumbers]bool
-	text    name
+	text    stringDecoder
 	// sums holds the totals over lists, and lists counts the outermost lists that have been summed.
 	sums  [MaxNumbers]listSum
 	lists uint64
-	// named has one bit per depth, which is set once the field that leads to the wanted string has appeared at
-	// that depth. unclear is true if a backend might read a different string than the scanner did.
-	named   uint16
-	unclear bool
+	// namedDepths has one bit per depth, which is set once the field that leads to the wanted string has appeared at
+	// that depth. ambiguous is true if a backend might read a different string than the scanner did.
+	namedDepths uint16
+	ambiguous   bool
 	// foreign is true if a request body has bytes outside its strings that JSON doesn't allow.
 	foreign bool
 
@@ -32,7 +32,7 @@ type scanner struct {
 	frames [MaxSteps + 2]frame
 	depth  int
 	// word is the string being decoded. escaped is true after a backslash in a skipped string.
-	word    name
+	word    stringDecoder
 	escaped bool
 	// digits holds the number being read.
 	digits [maxDigits]byte
@@ -60,12 +60,12 @@ const (
 type frame struct {
 	node *node
 	// value is the node for the next value, or nil if no pointer refers to it.
-	value *node
-	index int // in a list
-	list  bool
-	named bool // in an object: the next string is a name
-	each  bool // a top-level list whose items count as top-level values
-	sums  bool // this list or one around it is being summed
+	value         *node
+	index         int // in a list
+	list          bool
+	expectsName   bool // in an object: the next string is a name
+	itemsAreRoots bool // a top-level list whose items count as top-level values
+	sums          bool // this list or one around it is being summed
 }
 
 func (s *scanner) start(spec *Spec) {
@@ -75,7 +75,10 @@ func (s *scanner) start(spec *Spec) {
 
 // endValue resets the scanner to the top level.
 func (s *scanner) endValue() {
-	s.state, s.skipped, s.depth, s.escaped = between, 0, 0, false
+	s.state = between
+	s.skipped = 0
+	s.depth = 0
+	s.escaped = false
 	s.frames[0] = frame{value: &s.spec.root}
 }
 
@@ -84,9 +87,9 @@ func (s *scanner) write(p []byte) {
 		n := 1
 		switch s.state {
 		case inString:
-			n = s.pass(p)
+			n = s.skipString(p)
 		case inName, inText, inQuoted:
-			n = s.read(p)
+			n = s.readString(p)
 		case inNumber:
 			if !isNumeric(p[0]) {
 				s.endNumber()
@@ -100,7 +103,7 @@ func (s *scanner) write(p []byte) {
 			}
 		default:
 			if s.skipped > 0 {
-				n = s.skip(p)
+				n = s.skipValue(p)
 			} else {
 				s.token(p[0])
 			}
@@ -109,8 +112,8 @@ func (s *scanner) write(p []byte) {
 	}
 }
 
-// skip skips an unwanted value, stopping at a string or at the value's end.
-func (s *scanner) skip(p []byte) int {
+// skipValue skips an unwanted value, stopping at a string or at the value's end.
+func (s *scanner) skipValue(p []byte) int {
 	for i, c := range p {
 		switch c {
 		case '"':
@@ -124,18 +127,22 @@ func (s *scanner) skip(p []byte) int {
 				return i + 1
 			}
 		default:
-			s.foreign = s.foreign || s.spec.largest && !isSpace(c) && c != ':' && c != ',' && !isLiteral(c)
+			if !s.foreign && s.spec.largest {
+				s.foreign = !isSpace(c) && c != ':' && c != ',' && !isLiteral(c)
+			}
 		}
 	}
 	return len(p)
 }
 
-// pass skips to the end of a string.
-func (s *scanner) pass(p []byte) int {
+// skipString skips to the end of a string.
+func (s *scanner) skipString(p []byte) int {
 	i := 0
 	if s.escaped {
-		i, s.escaped = 1, false
+		i = 1
+		s.escaped = false
 	}
+
 	for quote := -1; ; {
 		if quote < i {
 			quote = bytes.IndexByte(p[i:], '"')
@@ -145,13 +152,14 @@ func (s *scanner) pass(p []byte) int {
 				quote += i
 			}
 		}
-		slash := bytes.IndexByte(p[i:quote], '\\')
+
+		backslash := bytes.IndexByte(p[i:quote], '\\')
 		switch {
-		case slash >= 0 && i+slash+1 == len(p):
+		case backslash >= 0 && i+backslash+1 == len(p):
 			s.escaped = true
 			return len(p)
-		case slash >= 0:
-			i += slash + 2
+		case backslash >= 0:
+			i += backslash + 2
 		case quote == len(p):
 			return len(p)
 		default:
@@ -161,24 +169,26 @@ func (s *scanner) pass(p []byte) int {
 	}
 }
 
-// read decodes a string up to its end.
-func (s *scanner) read(p []byte) int {
+// readString decodes a string up to its end.
+func (s *scanner) readString(p []byte) int {
 	for i, c := range p {
 		if !s.word.add(c) {
 			continue
 		}
+
 		f := &s.frames[s.depth]
 		switch word := s.word.bytes(); {
 		case s.state == inName:
 			f.value = f.node.child(word)
 			s.noteName(f.node.toText, word)
 		case s.state == inQuoted:
-			s.keep(word)
+			s.recordNumber(word)
 		case len(word) > 0:
 			s.text = s.word
 		default: // empty, or too long to compare
-			s.unclear = true
+			s.ambiguous = true
 		}
+
 		s.state = between
 		return i + 1
 	}
@@ -191,12 +201,14 @@ func (s *scanner) noteName(toText *node, name []byte) {
 	if toText == nil || !strings.EqualFold(toText.step, string(name)) {
 		return
 	}
+
 	depth := s.depth
-	if s.frames[1].each {
+	if s.frames[1].itemsAreRoots {
 		depth--
 	}
-	s.unclear = s.unclear || s.named&(1<<depth) != 0 || toText.step != string(name)
-	s.named |= 1 << depth
+
+	s.ambiguous = s.ambiguous || s.namedDepths&(1<<depth) != 0 || toText.step != string(name)
+	s.namedDepths |= 1 << depth
 }
 
 // token handles a structural byte within a value that a pointer refers to.
@@ -206,7 +218,7 @@ func (s *scanner) token(c byte) {
 	case '"':
 		s.word.reset()
 		switch {
-		case f.named:
+		case f.expectsName:
 			s.state = inName
 		case f.value != nil && f.value.text:
 			s.state = inText
@@ -215,20 +227,27 @@ func (s *scanner) token(c byte) {
 		default:
 			s.state = inString
 		}
+
 	case ':':
-		f.named = false
+		f.expectsName = false
 	case ',':
 		f.next()
+
 	case '{', '[':
-		s.unclear = s.unclear || f.value != nil && f.value.text
+		if f.value != nil && f.value.text {
+			s.ambiguous = true
+		}
 		s.open(f.value, c == '[')
 	case '}', ']':
 		s.depth = max(0, s.depth-1)
+
 	case ' ', '\t', '\r', '\n':
 	default:
 		s.noteLiteral(f, c)
-		if !f.named && f.value.wantsNumber() && isNumeric(c) {
-			s.state, s.length, s.digits[0] = inNumber, 1, c
+		if !f.expectsName && f.value.wantsNumber() && isNumeric(c) {
+			s.state = inNumber
+			s.length = 1
+			s.digits[0] = c
 		}
 	}
 }
@@ -238,29 +257,31 @@ func (s *scanner) noteLiteral(f *frame, c byte) {
 	switch {
 	case s.depth == 0: // a request is an object or a list, which may follow a byte order mark
 		s.foreign = s.foreign || strings.IndexByte(orderMark, c) < 0
-	case f.named || !isLiteral(c):
+	case f.expectsName || !isLiteral(c):
 		s.foreign = true
 	case f.value != nil && f.value.text:
-		s.unclear = true
+		s.ambiguous = true
 	}
 }
 
 // open begins an object or a list. The items of a top-level list also count as top-level values, because some
 // streams take that form.
 func (s *scanner) open(n *node, list bool) {
-	if n == nil || len(n.next) == 0 || s.depth+1 == len(s.frames) {
+	if n == nil || len(n.children) == 0 || s.depth+1 == len(s.frames) {
 		s.skipped = 1
 		return
 	}
+
 	each := list && s.depth == 0
 	sums := s.frames[s.depth].sums
 	if n.every != nil && !sums { // a later list replaces an earlier one, as later numbers do
 		sums = true
 		s.lists++
 	}
+
 	s.depth++
 	f := &s.frames[s.depth]
-	*f = frame{node: n, list: list, named: !list, each: each, sums: sums, index: -1}
+	*f = frame{node: n, list: list, expectsName: !list, itemsAreRoots: each, sums: sums, index: -1}
 	if list {
 		f.next()
 	}
@@ -271,11 +292,13 @@ func (f *frame) next() {
 	if f.node == nil {
 		return // at the top level
 	}
-	f.value, f.named = nil, !f.list
+
+	f.value = nil
+	f.expectsName = !f.list
 	if f.list {
 		f.index++
 		f.value = f.node.item(f.index)
-		if f.value == nil && f.each {
+		if f.value == nil && f.itemsAreRoots {
 			f.value = f.node
 		}
 	}
@@ -284,22 +307,28 @@ func (f *frame) next() {
 func (s *scanner) endNumber() {
 	s.state = between
 	if s.length <= maxDigits {
-		s.keep(s.digits[:s.length])
+		s.recordNumber(s.digits[:s.length])
 	}
 }
 
-// keep records a wanted number.
-func (s *scanner) keep(text []byte) {
+// recordNumber records a wanted number.
+func (s *scanner) recordNumber(text []byte) {
 	n, ok := parseNumber(text)
 	if !ok {
 		return
 	}
-	at := s.frames[s.depth].value
-	if i := at.number - 1; i >= 0 && (!s.spec.largest || n.IsWhole() && n >= s.numbers[i]) {
-		s.numbers[i], s.found[i] = n, true
+
+	target := s.frames[s.depth].value
+	if i := target.number - 1; i >= 0 {
+		replaces := !s.spec.largest || (n.IsWhole() && n >= s.numbers[i])
+		if replaces {
+			s.numbers[i] = n
+			s.found[i] = true
+		}
 	}
-	if at.sum > 0 {
-		sum := &s.sums[at.sum-1]
+
+	if target.sum > 0 {
+		sum := &s.sums[target.sum-1]
 		if sum.list != s.lists {
 			*sum = listSum{list: s.lists}
 		}
@@ -313,39 +342,43 @@ func isLiteral(c byte) bool { return isNumeric(c) || strings.IndexByte("truefals
 func isSpace(c byte) bool { return c == ' ' || c == '\t' || c == '\r' || c == '\n' }
 
 func isNumeric(c byte) bool {
-	return '0' <= c && c <= '9' || c == '-' || c == '+' || c == '.' || c == 'e' || c == 'E'
+	return ('0' <= c && c <= '9') || c == '-' || c == '+' || c == '.' || c == 'e' || c == 'E'
 }
 
 // Number is a fixed-point number from 0 to 10^9, in billionths.
 type Number uint64
 
 const (
-	one = 1_000_000_000
+	billion = 1_000_000_000
 	// maxNumber is the largest Number.
-	maxNumber = one * one
+	maxNumber = billion * billion
 	// maxDigits is how many bytes of a number are kept.
 	maxDigits = 40
 )
 
 // Whole converts an integer from 0 to 10^9 to a Number.
-func Whole(n int64) Number { return Number(n) * one }
+func Whole(n int64) Number { return Number(n) * billion }
 
 // IsWhole reports whether the number has no fraction.
-func (n Number) IsWhole() bool { return n%one == 0 }
+func (n Number) IsWhole() bool { return n%billion == 0 }
 
 // parseNumber parses a JSON number, truncating it to billionths and capping it at maxNumber.
 func parseNumber(text []byte) (n Number, ok bool) {
 	// The value is digits * 10^exponent, in billionths.
-	digits, exponent, i := uint64(0), 9, 0
-	point, any := false, false
+	digits := uint64(0)
+	exponent := 9
+	i := 0
+	afterPoint := false
+	hasDigits := false
+
 	for ; i < len(text); i++ {
 		c := text[i]
 		switch {
-		case c == '.' && !point:
-			point = true
+		case c == '.' && !afterPoint:
+			afterPoint = true
 			continue
 		case c < '0' || c > '9':
-			if !any || c|0x20 != 'e' {
+			if !hasDigits || c|0x20 != 'e' {
 				return 0, false
 			}
 			e, ok := parseExponent(text[i+1:])
@@ -354,17 +387,19 @@ func parseNumber(text []byte) (n Number, ok bool) {
 			}
 			return scale(digits, exponent+e), true
 		}
-		any = true
+
+		hasDigits = true
 		if digits < maxNumber {
 			digits = digits*10 + uint64(c-'0')
 		} else {
 			exponent++ // drop an insignificant digit
 		}
-		if point {
+		if afterPoint {
 			exponent--
 		}
 	}
-	if !any {
+
+	if !hasDigits {
 		return 0, false
 	}
 	return scale(digits, exponent), true
@@ -378,6 +413,7 @@ func parseExponent(text []byte) (e int, ok bool) {
 		}
 		text = text[1:]
 	}
+
 	for _, c := range text {
 		if c < '0' || c > '9' {
 			return 0, false
@@ -418,11 +454,12 @@ func (s *Sum) Add(n Number, weight Weight) {
 // Units returns the sum multiplied by a weight, rounded up and clamped to between 0 and MaxUnits.
 func (s *Sum) Units(times Weight) int64 {
 	const million = 1_000_000
-	scale := new(big.Int).Mul(big.NewInt(one*million), big.NewInt(million))
+	scale := new(big.Int).Mul(big.NewInt(billion*million), big.NewInt(million))
 	total := new(big.Int).Mul(&s.total, big.NewInt(int64(times)))
 	if total.Sign() <= 0 {
 		return 0
 	}
+
 	total.Add(total, scale).Sub(total, big.NewInt(1)).Quo(total, scale)
 	if !total.IsInt64() {
 		return MaxUnits

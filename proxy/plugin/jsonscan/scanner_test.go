@@ -61,7 +61,7 @@ func (f *finding) addValue(v any) {
 				continue
 			}
 			exact, _ := new(big.Rat).SetString(n.String())
-			exact.Mul(exact, big.NewRat(one, 1))
+			exact.Mul(exact, big.NewRat(billion, 1))
 			whole := new(big.Int).Quo(exact.Num(), exact.Denom())
 			if whole.Cmp(big.NewInt(maxNumber)) > 0 {
 				whole.SetInt64(maxNumber)
@@ -458,7 +458,7 @@ func TestSumOverList(t *testing.T) {
 		r := readInPieces(spec, body)
 		for i, w := range want {
 			if n, ok := r.Number(i); ok != (w >= 0) || ok && n != Whole(w) {
-				t.Errorf("%s: number %d is %d (found: %v), want %d", body, i, n/one, ok, w)
+				t.Errorf("%s: number %d is %d (found: %v), want %d", body, i, n/billion, ok, w)
 			}
 		}
 	}
@@ -480,6 +480,6 @@ func TestRepeatedFields(t *testing.T) {
 		}
 	}
 	if n, _ := readInPieces(spec, `{"n":900,"n":1000.5,"n":1}`).Number(0); n != Whole(900) {
-		t.Errorf("got %d, want the largest integer", n/one)
+		t.Errorf("got %d, want the largest integer", n/billion)
 	}
 }

@@ -35,9 +35,9 @@ type node struct {
 	number int
 	// sum is like number, but is used if the pointer contains everyItem, which means that the values are added
 	// up.
-	sum  int
-	text bool
-	next []*node
+	sum      int
+	text     bool
+	children []*node
 	// every is the child for the everyItem wildcard, and toText is the child that leads to the wanted string.
 	// Either may be nil.
 	every, toText *node
@@ -56,9 +56,10 @@ func NewSpec(numbers [][]string, text string) *Spec {
 		}
 		n.text = true
 	}
+
 	for range 2 { // the second pass extends everyItem to the indexes that later pointers have named
-		for i, at := range numbers {
-			for _, p := range at {
+		for i, pointers := range numbers {
+			for _, p := range pointers {
 				s.root.addNumber(jsonpointer.Steps(p), i+1, false)
 			}
 		}
@@ -83,7 +84,7 @@ func (n *node) addNumber(steps []string, number int, summed bool) {
 		n.number = number
 	case steps[0] == everyItem:
 		n.every = n.add(everyItem)
-		for _, c := range n.next {
+		for _, c := range n.children {
 			if _, err := strconv.Atoi(c.step); err == nil || c == n.every {
 				c.addNumber(steps[1:], number, true)
 			}
@@ -98,7 +99,7 @@ func (n *node) add(step string) *node {
 	child := n.child([]byte(step))
 	if child == nil {
 		child = &node{step: step}
-		n.next = append(n.next, child)
+		n.children = append(n.children, child)
 	}
 	return child
 }
@@ -108,7 +109,7 @@ func (n *node) wantsNumber() bool { return n != nil && (n.number > 0 || n.sum > 
 
 // child returns the node for a step, or nil.
 func (n *node) child(step []byte) *node {
-	for _, c := range n.next {
+	for _, c := range n.children {
 		if c.step == string(step) {
 			return c
 		}
@@ -118,8 +119,8 @@ func (n *node) child(step []byte) *node {
 
 // item returns the node for a list index, or nil.
 func (n *node) item(i int) *node {
-	var room [20]byte
-	if c := n.child(strconv.AppendInt(room[:0], int64(i), 10)); c != nil || n.every == nil {
+	var buf [20]byte
+	if c := n.child(strconv.AppendInt(buf[:0], int64(i), 10)); c != nil || n.every == nil {
 		return c
 	}
 	return n.every
@@ -136,8 +137,8 @@ type Extra struct {
 	// seen is how many bytes of held have been scanned. event and line are the offsets at which the current
 	// event and line start.
 	seen, event, line int
-	// The after flag is set after a CR, so that a following LF is treated as part of the same line ending.
-	after bool
+	// afterCR is set after a CR, so that a following LF is treated as part of the same line ending.
+	afterCR bool
 	// passing is true for the rest of an event that is too long.
 	passing bool
 }
@@ -145,22 +146,28 @@ type Extra struct {
 // Pass takes the next bytes and returns those to forward, which are valid until the next call.
 func (x *Extra) Pass(p []byte) []byte {
 	n := copy(x.held, x.held[x.sent:])
-	x.seen, x.event, x.line, x.sent = x.seen-x.sent, x.event-x.sent, x.line-x.sent, 0
+	x.seen -= x.sent
+	x.event -= x.sent
+	x.line -= x.sent
+	x.sent = 0
 	x.held = append(x.held[:n], p...)
+
 	for x.seen < len(x.held) {
 		c := x.held[x.seen]
-		belongs := c == '\n' && x.after
-		x.after = c == '\r'
+		endsCRLF := c == '\n' && x.afterCR
+		x.afterCR = c == '\r'
 		x.seen++
 		if c != '\n' && c != '\r' {
 			continue
 		}
-		blank := x.line == x.seen-1 && !belongs
+
+		blank := x.line == x.seen-1 && !endsCRLF
 		x.line = x.seen
 		if blank {
 			x.endEvent()
 		}
 	}
+
 	if x.passing || len(x.held)-x.event > MaxEvent {
 		x.passing = true
 		x.event = len(x.held)
@@ -177,9 +184,12 @@ func (x *Extra) endEvent() {
 			begin++
 		}
 		x.held = append(x.held[:begin], x.held[x.seen:]...)
-		x.seen, x.line = begin, begin
+		x.seen = begin
+		x.line = begin
 	}
-	x.event, x.passing = x.seen, false
+
+	x.event = x.seen
+	x.passing = false
 }
 
 // All filters a complete body. It must not be combined with the other methods.
@@ -201,12 +211,14 @@ func isExtra(event []byte) bool {
 	if !bytes.Contains(event, emptyList) { // fast path for nearly all events
 		return false
 	}
+
 	var data []byte
 	for line := range bytes.FieldsFuncSeq(event, func(r rune) bool { return r == '\n' || r == '\r' }) {
 		if text, ok := bytes.CutPrefix(line, dataField); ok {
 			data = append(append(data, text...), '\n')
 		}
 	}
+
 	var chunk struct {
 		Choices []json.RawMessage          `json:"choices"`
 		Usage   map[string]json.RawMessage `json:"usage"`
@@ -226,10 +238,12 @@ func AskForUsage(body []byte) [][]byte {
 	if t, err := d.Token(); err != nil || t != json.Delim('{') {
 		return nil
 	}
+
 	begin := int(d.InputOffset())
 	streams := false
 	var options json.RawMessage
 	end := 0 // of options
+
 	for d.More() {
 		name, err := d.Token()
 		if err != nil {
@@ -243,12 +257,14 @@ func AskForUsage(body []byte) [][]byte {
 		case "stream":
 			streams = string(value) == "true"
 		case streamOptions:
-			options, end = value, int(d.InputOffset())
+			options = value
+			end = int(d.InputOffset())
 		}
 	}
 	if _, err := d.Token(); err != nil || !streams { // the end of the object
 		return nil
 	}
+
 	if options == nil {
 		return [][]byte{body[:begin], []byte(`"` + streamOptions + `":{"` + includeUsage + `":true},`), body[begin:]}
 	}
@@ -269,6 +285,7 @@ func WithUsage(options []byte) []byte {
 	if set, ok := fields[includeUsage]; ok && string(set) != "null" {
 		return nil
 	}
+
 	if fields == nil { // it was null
 		fields = map[string]json.RawMessage{}
 	}
