@@ -54,7 +54,8 @@ func NewSpec(pointers ...string) *Spec {
 			if child == nil {
 				child = &field{name: step, letters: []rune(step), path: f.path + "/" + step, id: s.count}
 				f.children = append(f.children, child)
-				s.count, s.longest = s.count+1, max(s.longest, len(child.letters))
+				s.count++
+				s.longest = max(s.longest, len(child.letters))
 			}
 			f = child
 		}
@@ -128,8 +129,8 @@ func (b *Body) Len(i int) int { return b.value(i).end - b.value(i).start }
 // Raw returns the value of field i as the client wrote it, or nil if the field is missing. The caller must not
 // modify it.
 func (b *Body) Raw(i int) []byte {
-	var room [2][]byte
-	switch parts := b.appendRange(room[:0], b.value(i).start, b.value(i).end); len(parts) {
+	var buf [2][]byte
+	switch parts := b.appendRange(buf[:0], b.value(i).start, b.value(i).end); len(parts) {
 	case 0:
 		return nil
 	case 1:
@@ -146,11 +147,13 @@ func (b *Body) Text(i int) (text string, ok bool) {
 	if b.Kind(i) != String || b.Len(i) > MaxText+len(`""`) {
 		return "", false
 	}
+
 	if raw := b.Raw(i); bytes.IndexByte(raw, '\\') < 0 {
 		text = string(raw[1 : len(raw)-1])
 	} else if text, ok = unquote(raw); !ok {
 		return "", false
 	}
+
 	if strings.ContainsFunc(text, func(r rune) bool { return unicode.IsControl(r) || r == utf8.RuneError }) {
 		return "", false
 	}
@@ -176,14 +179,18 @@ func (b *Body) Pieces() [][]byte {
 		}
 	}
 	slices.SortFunc(edits, func(a, b value) int { return cmp.Compare(a.start, b.start) })
+
 	if added := b.additions(); added != nil {
 		brace := b.values[0].end - 1
 		edits = append(edits, value{start: brace, end: brace, replacement: added})
 	}
-	pieces, at := make([][]byte, 0, len(b.pieces)+2*len(edits)), 0
+
+	pieces := make([][]byte, 0, len(b.pieces)+2*len(edits))
+	at := 0
 	for _, e := range edits {
 		if e.start >= at { // otherwise its parent was replaced
-			pieces, at = append(b.appendRange(pieces, at, e.start), e.replacement), e.end
+			pieces = append(b.appendRange(pieces, at, e.start), e.replacement)
+			at = e.end
 		}
 	}
 	return b.appendRange(pieces, at, math.MaxInt)
@@ -196,11 +203,14 @@ func (b *Body) additions() (text []byte) {
 		if v.kind != Missing || v.replacement == nil {
 			continue
 		}
+
 		if text != nil || !b.empty {
 			text = append(text, ',')
 		}
 		name, _ := json.Marshal(f.name) // a string always encodes
-		text = append(append(append(text, name...), ':'), v.replacement...)
+		text = append(text, name...)
+		text = append(text, ':')
+		text = append(text, v.replacement...)
 	}
 	return text
 }
@@ -211,7 +221,8 @@ func (b *Body) appendRange(parts [][]byte, start, end int) [][]byte {
 		if from, to := max(start, 0), min(end, len(p)); from < to {
 			parts = append(parts, p[from:to:to])
 		}
-		start, end = start-len(p), end-len(p)
+		start -= len(p)
+		end -= len(p)
 	}
 	return parts
 }

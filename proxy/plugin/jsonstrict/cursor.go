@@ -75,6 +75,7 @@ func (c *Cursor) Scalar() (prefix []byte, size int) {
 		copy(c.prefix[min(size, MaxPrefix):], text)
 		size += len(text)
 	}
+
 	p := &c.p
 	if !p.token('"') {
 		for b := p.peek(); b > ' ' && b != ',' && b != ']' && b != '}'; b = p.peek() {
@@ -83,14 +84,17 @@ func (c *Cursor) Scalar() (prefix []byte, size int) {
 		}
 		return c.prefix[:min(size, MaxPrefix)], size
 	}
+
 	for !p.accept('"') {
 		if p.peek() == '\\' {
-			var room [utf8.UTFMax]byte
+			var buf [utf8.UTFMax]byte
 			r, _ := p.escape()
-			add(utf8.AppendRune(room[:0], r))
+			add(utf8.AppendRune(buf[:0], r))
 			continue
 		}
-		piece, i := p.piece, 0
+
+		piece := p.piece
+		i := 0
 		for i < len(piece) && piece[i] != '"' && piece[i] != '\\' {
 			i++
 		}
@@ -105,7 +109,8 @@ func (c *Cursor) Scalar() (prefix []byte, size int) {
 func AppendFolded(folded, name []byte) []byte {
 	for len(name) > 0 && name[0] != 0 {
 		r, size := utf8.DecodeRune(name)
-		folded, name = utf8.AppendRune(folded, unicode.ToLower(unicode.ToUpper(r))), name[size:]
+		folded = utf8.AppendRune(folded, unicode.ToLower(unicode.ToUpper(r)))
+		name = name[size:]
 	}
 	return folded
 }

@@ -92,6 +92,7 @@ func (p *parser) document() error {
 	default:
 		return errNoObject
 	}
+
 	if err := p.value(&p.body.spec.root); err != nil {
 		return err
 	}
@@ -104,23 +105,32 @@ func (p *parser) document() error {
 // value parses one value, and records its position unless f is nil.
 func (p *parser) value(f *field) (err error) {
 	c := p.skipSpace()
-	start, kind := p.offset(), Number
+	start := p.offset()
+	kind := Number
+
 	switch c {
 	case '{':
-		kind, err = Object, p.container('{', '}', f)
+		kind = Object
+		err = p.container('{', '}', f)
 	case '[':
-		kind, err = Array, p.container('[', ']', f)
+		kind = Array
+		err = p.container('[', ']', f)
 	case '"':
-		kind, err = String, p.text(0)
+		kind = String
+		err = p.text(0)
 	case 't':
-		kind, err = Bool, p.literal("true")
+		kind = Bool
+		err = p.literal("true")
 	case 'f':
-		kind, err = Bool, p.literal("false")
+		kind = Bool
+		err = p.literal("false")
 	case 'n':
-		kind, err = Null, p.literal("null")
+		kind = Null
+		err = p.literal("null")
 	default:
 		err = p.number()
 	}
+
 	if f != nil {
 		p.body.values[f.id] = value{kind: kind, start: start, end: p.offset()}
 	}
@@ -132,19 +142,23 @@ func (p *parser) container(opening, closing byte, f *field) (err error) {
 	if p.depth == MaxDepth {
 		return errDepth
 	}
+
 	p.accept(opening)
 	if p.token(closing) {
 		p.body.empty = p.depth == 0
 		return nil
 	}
+
 	if f != nil && len(f.children) == 0 {
 		f = nil
 	}
+
 	p.depth++
 	for i := 0; ; i++ {
 		var child *field
 		if opening == '{' {
-			if child, err = p.fieldName(f); err != nil {
+			child, err = p.fieldName(f)
+			if err != nil {
 				return err
 			}
 		} else if f != nil {
@@ -153,6 +167,7 @@ func (p *parser) container(opening, closing byte, f *field) (err error) {
 		if err := p.value(child); err != nil {
 			return err
 		}
+
 		if p.token(closing) {
 			p.depth--
 			return nil
@@ -169,6 +184,7 @@ func (p *parser) fieldName(parent *field) (*field, error) {
 	if parent != nil {
 		keep = p.body.spec.longest + 1 // enough to tell that a name is longer than any wanted one
 	}
+
 	if p.skipSpace() != '"' {
 		return nil, p.invalid()
 	}
@@ -181,6 +197,7 @@ func (p *parser) fieldName(parent *field) (*field, error) {
 	if parent == nil {
 		return nil, nil
 	}
+
 	var similar *field
 	for _, f := range parent.children {
 		switch exact := slices.Equal(p.name, f.letters); {
@@ -192,6 +209,7 @@ func (p *parser) fieldName(parent *field) (*field, error) {
 			similar = f
 		}
 	}
+
 	if similar != nil {
 		return nil, fmt.Errorf("the body has a field that could be mistaken for %s", similar.path)
 	}
@@ -221,15 +239,19 @@ var plain = func() (set [256]bool) {
 func (p *parser) text(keep int) error {
 	p.accept('"')
 	p.name = p.name[:0]
+
 	for {
 		if len(p.name) == keep { // the common case, which only has to find the next special byte
-			piece, i := p.piece, 0
+			piece := p.piece
+			i := 0
 			for i < len(piece) && plain[piece[i]] {
 				i++
 			}
 			p.piece = piece[i:]
 		}
-		r, ok := rune(p.peek()), true
+
+		r := rune(p.peek())
+		ok := true
 		switch {
 		case r < ' ':
 			ok = false
@@ -240,7 +262,8 @@ func (p *parser) text(keep int) error {
 			r, ok = p.escape()
 		case r >= utf8.RuneSelf:
 			at := p.offset()
-			if r, ok = p.multibyte(); !ok {
+			r, ok = p.multibyte()
+			if !ok {
 				return fmt.Errorf("the body is not valid UTF-8 at byte %d", at+1)
 			}
 		default:
@@ -249,6 +272,7 @@ func (p *parser) text(keep int) error {
 		if !ok {
 			return p.invalid()
 		}
+
 		if len(p.name) < keep {
 			p.addLetter(r)
 		}
@@ -277,6 +301,7 @@ func (p *parser) escape() (r rune, ok bool) {
 		p.piece = p.piece[1:]
 		return rune("\"\\/\b\f\n\r\t"[i]), true
 	}
+
 	for range 4 {
 		switch c := rune(p.peek()); {
 		case '0' <= c && c <= '9':
@@ -298,9 +323,11 @@ func (p *parser) multibyte() (r rune, ok bool) {
 		p.piece = p.piece[size:]
 		return r, true
 	}
+
 	sequence := make([]byte, 0, utf8.UTFMax)
 	for !utf8.FullRune(sequence) && p.peek() != end {
-		sequence, p.piece = append(sequence, p.piece[0]), p.piece[1:]
+		sequence = append(sequence, p.piece[0])
+		p.piece = p.piece[1:]
 	}
 	r, size = utf8.DecodeRune(sequence)
 	return r, size > 1
@@ -322,9 +349,12 @@ func (p *parser) number() error {
 		ok = p.digits()
 	}
 	if ok && (p.accept('e') || p.accept('E')) {
-		_ = p.accept('+') || p.accept('-')
+		if !p.accept('+') {
+			p.accept('-')
+		}
 		ok = p.digits()
 	}
+
 	if !ok {
 		return p.invalid()
 	}
@@ -334,7 +364,8 @@ func (p *parser) number() error {
 // digits consumes decimal digits, and reports whether there were any.
 func (p *parser) digits() (found bool) {
 	for c := p.peek(); '0' <= c && c <= '9'; c = p.peek() {
-		p.piece, found = p.piece[1:], true
+		p.piece = p.piece[1:]
+		found = true
 	}
 	return found
 }
