@@ -34,9 +34,9 @@ const (
 type set struct {
 	mu      sync.Mutex
 	entries [ways]entry
-	// met is a ring of recently missed tokens, and next is its write position.
-	met  [ways]uint32
-	next uint8
+	// missed is a ring of recently missed tokens, and next is its write position.
+	missed [ways]uint32
+	next   uint8
 }
 
 // entry is a token that is valid in the interval [from, until), in Unix seconds. The zero entry is never valid.
@@ -49,7 +49,7 @@ type entry struct {
 }
 
 // isFree reports whether the entry has expired or its keys have been replaced.
-func (e *entry) isFree(now int64) bool { return e.until <= now || e.keyGeneration.over.Load() }
+func (e *entry) isFree(now int64) bool { return e.until <= now || e.keyGeneration.replaced.Load() }
 
 // NewCache returns an empty Cache.
 func NewCache() *Cache { return new(Cache) }
@@ -63,6 +63,7 @@ func (c *Cache) get(d *digest, now int64) *Token {
 	s := c.set(d)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for i := range s.entries {
 		e := &s.entries[i]
 		if e.digest == *d {
@@ -83,7 +84,8 @@ func (c *Cache) add(fresh entry, now int64) {
 	s := c.set(&fresh.digest)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	least := &s.entries[0]
+
+	victim := &s.entries[0]
 	for i := range s.entries {
 		e := &s.entries[i]
 		if e.digest == fresh.digest {
@@ -91,31 +93,33 @@ func (c *Cache) add(fresh entry, now int64) {
 			*e = fresh
 			return
 		}
-		if !least.isFree(now) && (e.isFree(now) || e.uses < least.uses) {
-			least = e
+		if !victim.isFree(now) && (e.isFree(now) || e.uses < victim.uses) {
+			victim = e
 		}
 	}
+
 	switch {
-	case least.isFree(now):
-		*least = fresh
-	case !s.hasMet(&fresh.digest):
-	case least.uses > 0:
-		least.uses--
+	case victim.isFree(now):
+		*victim = fresh
+	case !s.noteMiss(&fresh.digest): // a token that is seen once evicts nothing
+	case victim.uses > 0:
+		victim.uses--
 	default:
 		fresh.uses = 1
-		*least = fresh
+		*victim = fresh
 	}
 }
 
-// hasMet reports whether a token was seen recently, and records it.
-func (s *set) hasMet(d *digest) bool {
+// noteMiss reports whether a token was seen recently, and records it.
+func (s *set) noteMiss(d *digest) bool {
 	short := binary.LittleEndian.Uint32(d[8:])
-	for _, m := range s.met {
+	for _, m := range s.missed {
 		if m == short {
 			return true
 		}
 	}
-	s.met[s.next%ways] = short
+
+	s.missed[s.next%ways] = short
 	s.next++
 	return false
 }
@@ -140,39 +144,40 @@ type keyGeneration struct {
 	// 140-only mode, which disables caching.
 	digester cipher.AEAD
 	// sets holds each provider's keys, or nil if they have never been available.
-	sets []*jwks.Set
-	over atomic.Bool
+	sets     []*jwks.Set
+	replaced atomic.Bool
 }
 
 func newKeyGeneration(providers []Provider) *keyGeneration {
-	e := &keyGeneration{sets: make([]*jwks.Set, len(providers))}
+	g := &keyGeneration{sets: make([]*jwks.Set, len(providers))}
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // never fails (Go 1.24)
 	if block, err := aes.NewCipher(key); err == nil {
-		e.digester, _ = cipher.NewGCM(block)
+		g.digester, _ = cipher.NewGCM(block)
 	}
+
 	for i := range providers {
-		e.sets[i] = providers[i].Keys.Current()
+		g.sets[i] = providers[i].Keys.Current()
 	}
-	return e
+	return g
 }
 
 // current returns the generation for the providers' current keys.
 func (v *Verifier) current() *keyGeneration {
 	for {
-		now := v.keyGeneration.Load()
-		if now.lasts(v.cfg.Providers) {
-			return now
+		generation := v.keyGeneration.Load()
+		if generation.isCurrent(v.cfg.Providers) {
+			return generation
 		}
-		if v.keyGeneration.CompareAndSwap(now, newKeyGeneration(v.cfg.Providers)) {
-			now.over.Store(true)
+		if v.keyGeneration.CompareAndSwap(generation, newKeyGeneration(v.cfg.Providers)) {
+			generation.replaced.Store(true)
 		}
 	}
 }
 
-func (e *keyGeneration) lasts(providers []Provider) bool {
+func (g *keyGeneration) isCurrent(providers []Provider) bool {
 	for i := range providers {
-		if providers[i].Keys.Current() != e.sets[i] {
+		if providers[i].Keys.Current() != g.sets[i] {
 			return false
 		}
 	}
@@ -189,6 +194,6 @@ type digest [16]byte
 var noNonce [12]byte
 
 // digest writes a token's digest to d.
-func (e *keyGeneration) digest(d *digest, token []byte) {
-	e.digester.Seal(d[:0], noNonce[:], nil, token)
+func (g *keyGeneration) digest(d *digest, token []byte) {
+	g.digester.Seal(d[:0], noNonce[:], nil, token)
 }

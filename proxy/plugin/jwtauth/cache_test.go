@@ -83,7 +83,7 @@ func TestCacheUnderFlood(t *testing.T) {
 	until := at.Add(time.Hour).Unix()
 	for i := range 20 * CacheTokens {
 		d := digestOf(v, fmt.Sprintf("hostile %d", i))
-		c.add(entry{digest: d, keyGeneration: v.current(), token: nothing, until: until}, at.Unix())
+		c.add(entry{digest: d, keyGeneration: v.current(), token: emptyToken, until: until}, at.Unix())
 	}
 	lost := 0
 	for _, token := range good {

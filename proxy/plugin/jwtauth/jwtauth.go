@@ -72,10 +72,13 @@ func New(secretKey, issuer string, clockSkew time.Duration) *Verifier {
 func Open(cfg Config) *Verifier {
 	v := &Verifier{cfg: cfg, secret: []byte(cfg.SecretKey), algorithms: jwks.Algorithms}
 	v.keyGeneration.Store(newKeyGeneration(cfg.Providers))
+
 	issuer := ""
 	if cfg.SecretKey != "" {
-		v.algorithms, issuer = []string{jwt.SigningMethodHS256.Alg()}, cfg.Issuer
+		v.algorithms = []string{jwt.SigningMethodHS256.Alg()}
+		issuer = cfg.Issuer
 	}
+
 	v.checks.New = func() any {
 		c := &check{}
 		c.parser = jwt.NewParser(
@@ -106,42 +109,59 @@ func (v *Verifier) Verify(authorization []byte, now time.Time) Reason {
 // nbf minus the clock skew, and expires at exp plus the clock skew. The Rejection is nil for a valid token, and
 // the argument is not retained.
 //
-// If ask is true, Check may wait for a provider's keys to be refreshed.
-func (v *Verifier) Check(authorization []byte, now time.Time, ask bool) (*Token, *Rejection) {
+// If mayWait is true, Check may wait for a provider's keys to be refreshed.
+func (v *Verifier) Check(authorization []byte, now time.Time, mayWait bool) (*Token, *Rejection) {
 	if len(authorization) == 0 {
 		return nil, missing
 	}
-	token := bare(authorization)
-	if v.cfg.SecretKey == "" && len(v.cfg.Providers) == 0 || v.cfg.SecretKey != "" && len(token) > MaxTokenBytes {
+
+	token := stripBearer(authorization)
+	unconfigured := v.cfg.SecretKey == "" && len(v.cfg.Providers) == 0
+	tooLong := v.cfg.SecretKey != "" && len(token) > MaxTokenBytes
+	if unconfigured || tooLong {
 		return nil, malformed
 	}
+
 	c := v.checks.Get().(*check)
 	defer v.checks.Put(c)
 	for {
-		good, rejection := v.checkOnce(c, token, now)
-		if rejection == nil || !ask || c.renew < 0 || !v.cfg.Providers[c.renew].Keys.Renew(c.keyGeneration.sets[c.renew]) {
-			return good, rejection
+		verified, rejection := v.checkOnce(c, token, now)
+		if rejection == nil || !mayWait || c.renew < 0 {
+			return verified, rejection
+		}
+
+		renewed := v.cfg.Providers[c.renew].Keys.Renew(c.keyGeneration.sets[c.renew])
+		if !renewed {
+			return verified, rejection
 		}
 	}
 }
 
 // checkOnce verifies a token with the current keys.
 func (v *Verifier) checkOnce(c *check, token []byte, now time.Time) (*Token, *Rejection) {
-	c.renew, c.keyGeneration = -1, v.current()
-	remembers := v.cfg.Cache != nil && c.keyGeneration.digester != nil
-	if remembers {
+	c.renew = -1
+	c.keyGeneration = v.current()
+
+	caches := v.cfg.Cache != nil && c.keyGeneration.digester != nil
+	if caches {
 		c.keyGeneration.digest(&c.digest, token)
-		if good := v.cfg.Cache.get(&c.digest, now.Unix()); good != nil {
-			return good, nil
+		if verified := v.cfg.Cache.get(&c.digest, now.Unix()); verified != nil {
+			return verified, nil
 		}
 	}
+
 	if bytes.ContainsAny(token, "\r\n") { // golang-jwt's decoder would ignore them
 		return nil, malformed
 	}
-	c.now, c.claims = now, claims{}
+
+	c.now = now
+	c.claims = claims{}
 	defer func() { c.claims = claims{} }() // don't keep claims in the pool
+
 	// The signature is checked before any claim, so that errors reveal nothing about a forged token's claims.
-	parsed, err := c.parser.ParseWithClaims(string(token), &c.claims, func(t *jwt.Token) (any, error) { return v.keyOf(c, t) })
+	parsed, err := c.parser.ParseWithClaims(string(token), &c.claims, func(t *jwt.Token) (any, error) {
+		return v.keyOf(c, t)
+	})
 	if err != nil {
 		rejection := rejectionOf(err)
 		switch {
@@ -155,12 +175,19 @@ func (v *Verifier) checkOnce(c *check, token []byte, now time.Time) (*Token, *Re
 	if !v.isAudience(&c.claims) {
 		return nil, otherAudience
 	}
-	good := v.cfg.Keep.of(&c.claims)
-	if remembers && good.size() <= maxKept {
+
+	verified := v.cfg.Keep.extract(&c.claims)
+	if caches && verified.size() <= maxKept {
 		from, until := c.claims.interval(v.cfg.ClockSkew)
-		v.cfg.Cache.add(entry{digest: c.digest, keyGeneration: c.keyGeneration, token: good, from: from, until: until}, now.Unix())
+		v.cfg.Cache.add(entry{
+			digest:        c.digest,
+			keyGeneration: c.keyGeneration,
+			token:         verified,
+			from:          from,
+			until:         until,
+		}, now.Unix())
 	}
-	return good, nil
+	return verified, nil
 }
 
 var errCritical = errors.New("the token has critical extensions")
@@ -177,8 +204,8 @@ func (v *Verifier) keyOf(c *check, t *jwt.Token) (any, error) {
 	return v.publicKey(c, t)
 }
 
-// bare strips the Bearer scheme, in any case and with any number of spaces (RFC 9110 11.1, RFC 6750 2.1).
-func bare(authorization []byte) []byte {
+// stripBearer strips the Bearer scheme, in any case and with any number of spaces (RFC 9110 11.1, RFC 6750 2.1).
+func stripBearer(authorization []byte) []byte {
 	const scheme = "Bearer"
 	if len(authorization) > len(scheme) && authorization[len(scheme)] == ' ' &&
 		bytes.EqualFold(authorization[:len(scheme)], []byte(scheme)) {
@@ -232,27 +259,27 @@ func (r *Rejection) Error() string { return r.text }
 
 // The possible rejections.
 var (
-	missing       = rejection(AuthorizationEmpty, "the request has no token")
-	twice         = rejection(Invalid, "the request has several tokens")
-	malformed     = rejection(Invalid, "the token is malformed")
-	badAlgorithm  = rejection(Invalid, "the algorithm of the token is not accepted")
-	critical      = rejection(Invalid, "the token has extensions that the gateway does not know")
-	badSignature  = rejection(Invalid, "the signature of the token is wrong")
-	otherIssuer   = rejection(Invalid, "the token is of another issuer")
-	unknownKey    = rejection(Invalid, "the issuer has no such key")
-	otherKey      = rejection(Invalid, "the key of the token is for another algorithm")
-	severalKeys   = rejection(Invalid, "the token does not say which key of the issuer it needs")
-	noKeys        = rejection(NoKeys, "the gateway could not get the keys of the issuer yet")
-	expired       = rejection(Expired, "the token has expired")
-	early         = rejection(Invalid, "the token is not valid yet")
-	noExpiry      = rejection(Invalid, "the token has no exp")
-	badClaims     = rejection(Invalid, "a date or the issuer in the token is malformed")
-	otherAudience = rejection(Invalid, "the token is for another audience")
+	missing       = newRejection(AuthorizationEmpty, "the request has no token")
+	twice         = newRejection(Invalid, "the request has several tokens")
+	malformed     = newRejection(Invalid, "the token is malformed")
+	badAlgorithm  = newRejection(Invalid, "the algorithm of the token is not accepted")
+	critical      = newRejection(Invalid, "the token has extensions that the gateway does not know")
+	badSignature  = newRejection(Invalid, "the signature of the token is wrong")
+	otherIssuer   = newRejection(Invalid, "the token is of another issuer")
+	unknownKey    = newRejection(Invalid, "the issuer has no such key")
+	otherKey      = newRejection(Invalid, "the key of the token is for another algorithm")
+	severalKeys   = newRejection(Invalid, "the token does not say which key of the issuer it needs")
+	noKeys        = newRejection(NoKeys, "the gateway could not get the keys of the issuer yet")
+	expired       = newRejection(Expired, "the token has expired")
+	early         = newRejection(Invalid, "the token is not valid yet")
+	noExpiry      = newRejection(Invalid, "the token has no exp")
+	badClaims     = newRejection(Invalid, "a date or the issuer in the token is malformed")
+	otherAudience = newRejection(Invalid, "the token is for another audience")
 )
 
 var rejections []*Rejection
 
-func rejection(reason Reason, text string) *Rejection {
+func newRejection(reason Reason, text string) *Rejection {
 	r := &Rejection{reason, text}
 	rejections = append(rejections, r)
 	return r
@@ -267,10 +294,10 @@ func Twice() *Rejection { return twice }
 
 // rejectionOf maps a golang-jwt error, which may have several causes, to a Rejection.
 func rejectionOf(err error) *Rejection {
-	var own *Rejection
+	var rejection *Rejection
 	switch {
-	case errors.As(err, &own):
-		return own
+	case errors.As(err, &rejection):
+		return rejection
 	case errors.Is(err, errCritical):
 		return critical
 	case errors.Is(err, jwt.ErrTokenUnverifiable):
@@ -324,11 +351,13 @@ func (v *Verifier) publicKey(c *check, t *jwt.Token) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	set := c.keyGeneration.sets[i]
 	if set == nil {
 		c.renew = i
 		return nil, noKeys
 	}
+
 	id, _ := t.Header["kid"].(string)
 	keys, sure, err := set.Find(id, t.Method.Alg())
 	switch {
@@ -343,6 +372,7 @@ func (v *Verifier) publicKey(c *check, t *jwt.Token) (any, error) {
 	case err != nil:
 		return nil, severalKeys
 	}
+
 	if len(keys) == 1 {
 		return keys[0], nil
 	}
@@ -383,16 +413,21 @@ func (v *Verifier) isAudience(c *claims) bool {
 	if len(wanted) == 0 {
 		return true
 	}
+
 	raw := c.all["aud"]
 	if raw == nil || string(raw) == "null" {
 		raw = c.all["client_id"]
 	}
-	var one string
-	if json.Unmarshal(raw, &one) == nil {
-		return slices.Contains(wanted, one)
+
+	var audience string
+	if json.Unmarshal(raw, &audience) == nil {
+		return slices.Contains(wanted, audience)
 	}
-	var several []string
-	return json.Unmarshal(raw, &several) == nil && slices.ContainsFunc(several, func(s string) bool { return slices.Contains(wanted, s) })
+	var audiences []string
+	if json.Unmarshal(raw, &audiences) != nil {
+		return false
+	}
+	return slices.ContainsFunc(audiences, func(s string) bool { return slices.Contains(wanted, s) })
 }
 
 // Issue creates a token that a Verifier with the same key and issuer accepts for the duration ttl, counted in
@@ -402,6 +437,7 @@ func Issue(secretKey, issuer string, ttl time.Duration, now time.Time, extra map
 	if secretKey == "" {
 		return "", errors.New("the secret key is empty")
 	}
+
 	all := jwt.MapClaims{}
 	for name, value := range extra {
 		switch name {
@@ -415,12 +451,14 @@ func Issue(secretKey, issuer string, ttl time.Duration, now time.Time, extra map
 	if issuer != "" {
 		all["iss"] = issuer
 	}
+
 	token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, all).SignedString([]byte(secretKey))
 	if err != nil {
 		return "", fmt.Errorf("signing the token: %w", err)
 	}
 	if len(token) > MaxTokenBytes {
-		return "", fmt.Errorf("the token has %d bytes, but the gateway accepts at most %d: remove some claims", len(token), MaxTokenBytes)
+		return "", fmt.Errorf("the token has %d bytes, but the gateway accepts at most %d: remove some claims",
+			len(token), MaxTokenBytes)
 	}
 	return token, nil
 }

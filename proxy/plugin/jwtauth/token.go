@@ -51,18 +51,20 @@ type Token struct {
 // HasScope reports whether a token has a scope.
 func (t *Token) HasScope(scope string) bool { return slices.Contains(t.Scopes, scope) }
 
-// nothing is the empty Token, which is shared by all tokens that have no claims to retain.
-var nothing = &Token{}
+// emptyToken is the empty Token, which is shared by all tokens that have no claims to retain.
+var emptyToken = &Token{}
 
-func (k *Keep) of(c *claims) *Token {
+// extract returns the parts of a token's claims that k selects.
+func (k *Keep) extract(c *claims) *Token {
 	var t Token
-	from := k.Scopes
-	if from == nil {
-		from = scopeClaims
+	scopeNames := k.Scopes
+	if scopeNames == nil {
+		scopeNames = scopeClaims
 	}
-	for _, name := range from {
+	for _, name := range scopeNames {
 		t.Scopes = append(t.Scopes, scopes(c.find(name))...)
 	}
+
 	for _, name := range k.Claims {
 		raw := c.find(name)
 		if name != "iss" { // an issuer is never a list (RFC 7519 4.1.1)
@@ -75,13 +77,18 @@ func (k *Keep) of(c *claims) *Token {
 			t.Claims[name] = []byte(s)
 		}
 	}
+
 	for _, h := range k.Headers {
 		if value := headerValue(c.find(h.Claim)); value != "" {
-			t.Headers = append(append(append(append(t.Headers, h.Name...), ": "...), value...), "\r\n"...)
+			t.Headers = append(t.Headers, h.Name...)
+			t.Headers = append(t.Headers, ": "...)
+			t.Headers = append(t.Headers, value...)
+			t.Headers = append(t.Headers, "\r\n"...)
 		}
 	}
+
 	if t.size() == 0 {
-		return nothing
+		return emptyToken
 	}
 	return &t
 }
@@ -102,23 +109,24 @@ func (c *claims) find(name string) json.RawMessage {
 	if !strings.HasPrefix(name, "/") {
 		return c.all[name]
 	}
+
 	steps := jsonpointer.Steps(name)
 	raw := c.all[steps[0]]
 	for _, step := range steps[1:] {
-		raw = inside(raw, step)
+		raw = childValue(raw, step)
 	}
 	return raw
 }
 
-// inside applies one JSON Pointer step to a value. It returns an object's field, or a list's item if the step
+// childValue applies one JSON Pointer step to a value. It returns an object's field, or a list's item if the step
 // is a decimal index without leading zeros.
-func inside(raw json.RawMessage, step string) json.RawMessage {
-	var members map[string]json.RawMessage
+func childValue(raw json.RawMessage, step string) json.RawMessage {
+	var fields map[string]json.RawMessage
 	var items []json.RawMessage
 	switch {
 	case len(raw) == 0:
-	case raw[0] == '{' && json.Unmarshal(raw, &members) == nil:
-		return members[step]
+	case raw[0] == '{' && json.Unmarshal(raw, &fields) == nil:
+		return fields[step]
 	case raw[0] == '[' && json.Unmarshal(raw, &items) == nil:
 		if i, err := strconv.Atoi(step); err == nil && strconv.Itoa(i) == step && 0 <= i && i < len(items) {
 			return items[i]
@@ -151,22 +159,23 @@ func text(raw json.RawMessage) (s string, ok bool) {
 // headerValue formats a claim as a header value, or returns "" if that is impossible.
 func headerValue(raw json.RawMessage) string {
 	if len(raw) == 0 || raw[0] != '[' {
-		return line(raw)
+		return singleLine(raw)
 	}
+
 	var items []json.RawMessage
 	_ = json.Unmarshal(raw, &items)
 	var kept []string
 	for _, item := range items {
 		// A comma would split the item in two, which could grant the client an extra role.
-		if s := line(item); s != "" && !strings.Contains(s, ",") {
+		if s := singleLine(item); s != "" && !strings.Contains(s, ",") {
 			kept = append(kept, s)
 		}
 	}
 	return strings.Join(kept, ",")
 }
 
-// line is like text, but returns "" if the value has control characters.
-func line(raw json.RawMessage) string {
+// singleLine is like text, but returns "" if the value has control characters.
+func singleLine(raw json.RawMessage) string {
 	s, _ := text(raw)
 	if strings.ContainsFunc(s, unicode.IsControl) {
 		return ""
@@ -202,7 +211,11 @@ func (c *claims) UnmarshalJSON(b []byte) error {
 	if err := json.Unmarshal(b, &all); err != nil {
 		return err
 	}
-	c.exp, c.nbf, c.iss, c.all = all["exp"], all["nbf"], all["iss"], all
+
+	c.exp = all["exp"]
+	c.nbf = all["nbf"]
+	c.iss = all["iss"]
+	c.all = all
 	return nil
 }
 
@@ -245,6 +258,7 @@ func numericDate(raw json.RawMessage) (*jwt.NumericDate, error) {
 	if raw[0] < '0' || raw[0] > '9' { // valid JSON, but not a non-negative number
 		return nil, errNoDate
 	}
+
 	seconds, _ := strconv.ParseFloat(string(raw), 64) // +Inf where out of range
 	whole, part := math.Modf(seconds)
 	if whole > lastSecond {
