@@ -25,88 +25,98 @@ import (
 // maxResponse limits a provider's response, in bytes.
 const maxResponse = 1 << 20
 
-// got is a fetched key set.
-type got struct {
-	keys  *jwks.Set
-	text  []byte
-	lives time.Duration
+// fetchedKeys is a fetched key set.
+type fetchedKeys struct {
+	keys *jwks.Set
+	text []byte
+	ttl  time.Duration
 }
 
-// get fetches the keys. It first refreshes the discovery document if that is old or the last fetch failed.
-func (s *Set) get(ctx context.Context) (*got, error) {
-	from := s.source.URL
-	if from == "" {
+// fetchKeys fetches the keys. It first refreshes the discovery document if that is old or the last fetch failed.
+func (s *Set) fetchKeys(ctx context.Context) (*fetchedKeys, error) {
+	keysURL := s.source.URL
+	if keysURL == "" {
 		s.mu.Lock()
-		from = s.keysURL
-		if s.failed > 0 || time.Since(s.found) > maxRefresh {
-			from = ""
+		keysURL = s.keysURL
+		if s.failed > 0 || time.Since(s.discoveredAt) > maxRefresh {
+			keysURL = ""
 		}
 		s.mu.Unlock()
 	}
-	if from == "" {
+
+	if keysURL == "" {
 		var err error
-		if from, err = s.discover(ctx); err != nil {
+		keysURL, err = s.discover(ctx)
+		if err != nil {
 			return nil, fmt.Errorf("its discovery document: %w", err)
 		}
 	}
-	g, err := s.sets.fetch(ctx, from)
+
+	fetched, err := s.sets.download(ctx, keysURL)
 	if err != nil {
 		return nil, fmt.Errorf("its keys: %w", err)
 	}
-	return g, nil
+	return fetched, nil
 }
 
 // discover returns the jwks_uri from the discovery document.
 func (s *Set) discover(ctx context.Context) (string, error) {
 	provider, err := oidc.NewProvider(oidc.ClientContext(ctx, s.sets.client), s.source.Issuer)
 	if err != nil {
-		return "", short(err)
+		return "", truncateError(err)
 	}
+
 	var document struct {
 		KeysURL string `json:"jwks_uri"`
 	}
 	if err := provider.Claims(&document); err != nil || document.KeysURL == "" {
 		return "", errors.New("it has no jwks_uri")
 	}
-	from, err := url.Parse(document.KeysURL)
-	if err != nil || strings.HasPrefix(strings.ToLower(s.source.Issuer), "https:") && from.Scheme != "https" {
+
+	keysURL, err := url.Parse(document.KeysURL)
+	needsHTTPS := strings.HasPrefix(strings.ToLower(s.source.Issuer), "https:")
+	if err != nil || (needsHTTPS && keysURL.Scheme != "https") {
 		return "", errors.New("its jwks_uri is not an https URL")
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.keysURL, s.found = document.KeysURL, time.Now()
+	s.keysURL = document.KeysURL
+	s.discoveredAt = time.Now()
 	return document.KeysURL, nil
 }
 
-// fetch downloads a JWK set.
-func (s *Sets) fetch(ctx context.Context, from string) (*got, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, from, nil)
+// download downloads a JWK set.
+func (s *Sets) download(ctx context.Context, keysURL string) (*fetchedKeys, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, keysURL, nil)
 	if err != nil {
 		return nil, err
 	}
 	req.Header.Set("Accept", "application/jwk-set+json, application/json")
+
 	resp, err := s.client.Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s returned HTTP %d", from, resp.StatusCode)
+		return nil, fmt.Errorf("%s returned HTTP %d", keysURL, resp.StatusCode)
 	}
+
 	text, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return nil, err
 	}
 	keys, err := jwks.Parse(text)
 	if err != nil {
-		return nil, fmt.Errorf("%s %w", from, err)
+		return nil, fmt.Errorf("%s %w", keysURL, err)
 	}
-	return &got{keys, text, lifetime(resp.Header.Values("Cache-Control"))}, nil
+	return &fetchedKeys{keys, text, lifetime(resp.Header.Values("Cache-Control"))}, nil
 }
 
 // lifetime returns the time until the next fetch, based on Cache-Control and clamped to the refresh limits.
 func lifetime(cacheControl []string) time.Duration {
-	lives := refresh
+	ttl := defaultRefresh
 	for directive := range strings.SplitSeq(strings.ToLower(strings.Join(cacheControl, ",")), ",") {
 		name, value, _ := strings.Cut(strings.TrimSpace(directive), "=")
 		switch name {
@@ -114,21 +124,21 @@ func lifetime(cacheControl []string) time.Duration {
 			return minRefresh
 		case "max-age":
 			if seconds, err := strconv.ParseInt(strings.Trim(value, `"`), 10, 64); err == nil && seconds >= 0 {
-				lives = time.Duration(min(seconds, int64(maxRefresh/time.Second))) * time.Second
+				ttl = time.Duration(min(seconds, int64(maxRefresh/time.Second))) * time.Second
 			}
 		}
 	}
-	return min(max(lives, minRefresh), maxRefresh)
+	return min(max(ttl, minRefresh), maxRefresh)
 }
 
-// bounded is a transport that enforces the URL policy and the response size limit.
-type bounded struct {
+// boundedTransport is a transport that enforces the URL policy and the response size limit.
+type boundedTransport struct {
 	http.RoundTripper
 	allowed func(*url.URL) error
 }
 
 // RoundTrip implements http.RoundTripper.
-func (b *bounded) RoundTrip(req *http.Request) (*http.Response, error) {
+func (b *boundedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if b.allowed != nil {
 		if err := b.allowed(req.URL); err != nil {
 			return nil, fmt.Errorf("the URL %w", err)
@@ -156,18 +166,18 @@ func (b *boundedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// short truncates an error, which may include the provider's response.
-func short(err error) error {
-	const most = 300
-	if text := err.Error(); len(text) > most {
-		return errors.New(strings.ToValidUTF8(text[:most], "") + "…")
+// truncateError truncates an error, which may include the provider's response.
+func truncateError(err error) error {
+	const maxBytes = 300
+	if text := err.Error(); len(text) > maxBytes {
+		return errors.New(strings.ToValidUTF8(text[:maxBytes], "") + "…")
 	}
 	return err
 }
 
-// unneeded is the age at which a stored key set is deleted. Sets that are in use never get this old, because
+// maxUnusedAge is the age at which a stored key set is deleted. Sets that are in use never get this old, because
 // they are rewritten on every fetch.
-const unneeded = 90 * 24 * time.Hour
+const maxUnusedAge = 90 * 24 * time.Hour
 
 const suffix = ".json"
 
@@ -189,6 +199,7 @@ func (s *Set) load() (*jwks.Set, time.Time, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, time.Time{}, nil
 	}
+
 	var in stored
 	if err == nil {
 		err = json.Unmarshal(text, &in)
@@ -199,6 +210,7 @@ func (s *Set) load() (*jwks.Set, time.Time, error) {
 	if err != nil {
 		return nil, time.Time{}, err
 	}
+
 	keys, err := jwks.Parse(in.Keys)
 	return keys, in.Fetched, err
 }
@@ -209,6 +221,7 @@ func (s *Set) save(text []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(s.sets.cfg.Dir, 0o700); err != nil {
 		return err
 	}
@@ -216,6 +229,7 @@ func (s *Set) save(text []byte) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(out)
 	err = errors.Join(err, f.Sync(), f.Close())
 	if err == nil {
@@ -233,9 +247,14 @@ func removeOld(dir string) {
 	if err != nil {
 		return // nothing was stored yet
 	}
+
 	for _, e := range entries {
 		info, err := e.Info()
-		if err == nil && strings.HasSuffix(e.Name(), suffix) && (strings.HasPrefix(e.Name(), "new-") || time.Since(info.ModTime()) > unneeded) {
+		if err != nil || !strings.HasSuffix(e.Name(), suffix) {
+			continue
+		}
+		temporary := strings.HasPrefix(e.Name(), "new-")
+		if temporary || time.Since(info.ModTime()) > maxUnusedAge {
 			_ = os.Remove(filepath.Join(dir, e.Name()))
 		}
 	}

@@ -33,8 +33,8 @@ type Sets struct {
 	client   *http.Client
 	failures *prometheus.CounterVec
 
-	mu    sync.Mutex
-	users map[Source]*Set
+	mu       sync.Mutex
+	bySource map[Source]*Set
 }
 
 // Source locates a provider's keys. Exactly one field is set.
@@ -55,14 +55,19 @@ func (s Source) String() string {
 
 // New returns an empty Sets, and deletes stored key sets that have been unused for months.
 func New(cfg Config) *Sets {
-	s := &Sets{cfg: cfg, users: map[Source]*Set{}}
+	s := &Sets{cfg: cfg, bySource: map[Source]*Set{}}
 	s.client = &http.Client{
-		Transport: &bounded{cfg.Transport, cfg.Allowed},
+		Transport: &boundedTransport{cfg.Transport, cfg.Allowed},
 		// Following redirects could bypass the URL policy, and providers publish their exact URLs.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
-	s.failures = prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "key_set_failures_total",
-		Help: "Failed attempts to fetch an identity provider's keys."}, []string{labelProvider})
+	s.failures = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Namespace: "tollgate",
+		Subsystem: "proxy",
+		Name:      "key_set_failures_total",
+		Help:      "Failed attempts to fetch an identity provider's keys.",
+	}, []string{labelProvider})
+
 	if cfg.Dir != "" {
 		removeOld(cfg.Dir)
 	}
@@ -73,10 +78,11 @@ func New(cfg Config) *Sets {
 func (s *Sets) Use(source Source) *Set {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	set := s.users[source]
+
+	set := s.bySource[source]
 	if set == nil {
 		set = s.open(source)
-		s.users[source] = set
+		s.bySource[source] = set
 	}
 	set.uses++
 	return set
@@ -86,13 +92,14 @@ func (s *Sets) Use(source Source) *Set {
 func (s *Sets) Release(set *Set) {
 	s.mu.Lock()
 	set.uses--
-	over := set.uses == 0
-	if over {
-		delete(s.users, set.source)
+	unused := set.uses == 0
+	if unused {
+		delete(s.bySource, set.source)
 		s.failures.DeleteLabelValues(set.source.String())
 	}
 	s.mu.Unlock()
-	if over {
+
+	if unused {
 		set.close()
 	}
 }
@@ -100,24 +107,31 @@ func (s *Sets) Release(set *Set) {
 func (s *Sets) open(source Source) *Set {
 	ctx, stop := context.WithCancel(context.Background())
 	set := &Set{
-		sets: s, source: source, stop: stop, wake: make(chan struct{}, 1), over: make(chan struct{}),
-		log: s.cfg.Logger.With("provider", source.String()), failures: s.failures.WithLabelValues(source.String()),
+		sets:     s,
+		source:   source,
+		stop:     stop,
+		wake:     make(chan struct{}, 1),
+		stopped:  make(chan struct{}),
+		log:      s.cfg.Logger.With("provider", source.String()),
+		failures: s.failures.WithLabelValues(source.String()),
 	}
-	set.begin()
+	set.initialize()
 	go set.run(ctx)
 	return set
 }
 
 const (
-	// interval is the minimum time between fetches triggered by tokens, and the retry interval while there are
+	// retryInterval is the minimum time between fetches triggered by tokens, and the retry interval while there are
 	// no keys.
-	interval = 10 * time.Second
-	// timeout is the longest that a request waits for the next fetch to start.
-	timeout = time.Second
+	retryInterval = 10 * time.Second
+	// maxStartDelay is the longest that a request waits for the next fetch to start.
+	maxStartDelay = time.Second
 	// fetchTimeout limits a fetch, including discovery.
 	fetchTimeout = 5 * time.Second
 	// The default, minimum and maximum refresh intervals.
-	refresh, minRefresh, maxRefresh = 10 * time.Minute, time.Minute, time.Hour
+	defaultRefresh = 10 * time.Minute
+	minRefresh     = time.Minute
+	maxRefresh     = time.Hour
 )
 
 // Set implements jwtauth.Keys for one provider.
@@ -130,9 +144,9 @@ type Set struct {
 
 	keys atomic.Pointer[jwks.Set]
 
-	stop context.CancelFunc
-	over chan struct{} // closed when fetching has stopped
-	wake chan struct{} // signals that due has changed
+	stop    context.CancelFunc
+	stopped chan struct{} // closed when fetching has stopped
+	wake    chan struct{} // signals that due has changed
 
 	mu sync.Mutex
 	// due is when the next fetch starts, and next represents that fetch.
@@ -140,13 +154,13 @@ type Set struct {
 	next *round
 	// running is the fetch in progress, if any.
 	running *round
-	// asked is when a token last triggered a fetch.
-	asked time.Time
-	// fresh is when the keys were last fetched, or when they were first needed if they have never been fetched.
-	fresh time.Time
-	// keysURL is the discovered jwks_uri, and found is when it was read.
-	keysURL string
-	found   time.Time
+	// triggeredAt is when a token last triggered a fetch.
+	triggeredAt time.Time
+	// fetchedAt is when the keys were last fetched, or when they were first needed if they have never been fetched.
+	fetchedAt time.Time
+	// keysURL is the discovered jwks_uri, and discoveredAt is when it was read.
+	keysURL      string
+	discoveredAt time.Time
 	// failed counts consecutive failures, and problem is the latest error.
 	failed  int
 	problem error
@@ -157,18 +171,21 @@ type round struct{ done chan struct{} }
 
 func newRound() *round { return &round{make(chan struct{})} }
 
-// begin loads the last valid keys from disk.
-func (s *Set) begin() {
-	s.due, s.fresh, s.next = time.Now(), time.Now(), newRound()
+// initialize loads the last valid keys from disk.
+func (s *Set) initialize() {
+	s.due = time.Now()
+	s.fetchedAt = time.Now()
+	s.next = newRound()
 	if s.sets.cfg.Dir == "" {
 		return
 	}
+
 	keys, at, err := s.load()
 	if err != nil {
 		s.log.Warn("cannot read an identity provider's stored keys", "error", err)
 	} else if keys != nil {
 		s.keys.Store(keys)
-		s.fresh = at
+		s.fetchedAt = at
 	}
 }
 
@@ -179,42 +196,46 @@ func (s *Set) Current() *jwks.Set { return s.keys.Load() }
 // has already triggered one in the last 10 seconds.
 func (s *Set) Renew(old *jwks.Set) bool {
 	for s.keys.Load() == old {
-		wait := s.ask(old)
+		wait := s.requestFetch(old)
 		if wait == nil {
 			return s.keys.Load() != old
 		}
 		select {
 		case <-wait.done:
-		case <-s.over:
+		case <-s.stopped:
 			return false
 		}
 	}
 	return true
 }
 
-// ask returns the fetch to wait for, scheduling one if that is allowed. It returns nil if there is nothing to
+// requestFetch returns the fetch to wait for, scheduling one if that is allowed. It returns nil if there is nothing to
 // wait for, which includes the case that a fetch has replaced old since the caller looked.
-func (s *Set) ask(old *jwks.Set) *round {
+func (s *Set) requestFetch(old *jwks.Set) *round {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.keys.Load() != old {
 		return nil
 	}
 	if s.running != nil {
 		return s.running
 	}
+
 	now := time.Now()
-	if s.due.Sub(now) <= timeout {
+	if s.due.Sub(now) <= maxStartDelay {
 		return s.next
 	}
 	at := now
-	if !s.asked.IsZero() {
-		at = later(now, s.asked.Add(interval))
+	if !s.triggeredAt.IsZero() {
+		at = later(now, s.triggeredAt.Add(retryInterval))
 	}
-	if at.Sub(now) > timeout {
+	if at.Sub(now) > maxStartDelay {
 		return nil
 	}
-	s.due, s.asked = at, at
+
+	s.due = at
+	s.triggeredAt = at
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -231,9 +252,10 @@ func later(a, b time.Time) time.Time {
 
 // run fetches the keys whenever they are due.
 func (s *Set) run(ctx context.Context) {
-	defer close(s.over)
+	defer close(s.stopped)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -241,6 +263,7 @@ func (s *Set) run(ctx context.Context) {
 		case <-s.wake:
 		case <-timer.C:
 		}
+
 		s.mu.Lock()
 		wait := time.Until(s.due)
 		if wait > 0 {
@@ -248,47 +271,57 @@ func (s *Set) run(ctx context.Context) {
 			timer.Reset(wait)
 			continue
 		}
-		this := s.next
-		s.running, s.next = this, newRound()
+		current := s.next
+		s.running = current
+		s.next = newRound()
 		s.mu.Unlock()
-		pause := s.fetch(ctx)
+
+		delay := s.refresh(ctx)
+
 		s.mu.Lock()
-		s.running, s.due = nil, time.Now().Add(pause)
+		s.running = nil
+		s.due = time.Now().Add(delay)
 		s.mu.Unlock()
-		close(this.done)
-		timer.Reset(pause)
+		close(current.done)
+		timer.Reset(delay)
 	}
 }
 
-// fetch fetches the keys once and returns the time until the next fetch.
-func (s *Set) fetch(ctx context.Context) time.Duration {
+// refresh fetches the keys once and returns the time until the next fetch.
+func (s *Set) refresh(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	got, err := s.get(ctx)
+	fetched, err := s.fetchKeys(ctx)
 	if err != nil {
-		return s.miss(ctx, err)
+		return s.handleFailure(ctx, err)
 	}
-	had := s.keys.Load()
-	if had == nil || !had.Equal(got.keys) {
-		s.keys.Store(got.keys)
-		s.log.Info("an identity provider's keys have changed", "keys", got.keys.Len())
+
+	previous := s.keys.Load()
+	if previous == nil || !previous.Equal(fetched.keys) {
+		s.keys.Store(fetched.keys)
+		s.log.Info("an identity provider's keys have changed", "keys", fetched.keys.Len())
 	}
+
 	s.mu.Lock()
-	s.fresh, s.failed, s.problem = time.Now(), 0, nil
+	s.fetchedAt = time.Now()
+	s.failed = 0
+	s.problem = nil
 	s.mu.Unlock()
+
 	if s.sets.cfg.Dir != "" {
-		if err := s.save(got.text); err != nil {
+		if err := s.save(fetched.text); err != nil {
 			s.log.Error("cannot store an identity provider's keys", "error", err)
 		}
 	}
-	return got.lives
+	return fetched.ttl
 }
 
-// miss handles a failed fetch, keeping the existing keys.
-func (s *Set) miss(ctx context.Context, err error) time.Duration {
+// handleFailure handles a failed fetch, keeping the existing keys.
+func (s *Set) handleFailure(ctx context.Context, err error) time.Duration {
 	if context.Cause(ctx) == context.Canceled {
-		return interval // the set was released
+		return retryInterval // the set was released
 	}
+
 	s.failures.Inc()
 	hasKeys := s.keys.Load() != nil
 	s.mu.Lock()
@@ -296,22 +329,23 @@ func (s *Set) miss(ctx context.Context, err error) time.Duration {
 	s.problem = err
 	failed := s.failed
 	if !hasKeys {
-		s.asked = time.Now() // otherwise the next token would trigger a retry immediately
+		s.triggeredAt = time.Now() // otherwise the next token would trigger a retry immediately
 	}
 	s.mu.Unlock()
+
 	if failed&(failed-1) == 0 { // 1, 2, 4, 8, …
 		s.log.Warn("cannot fetch an identity provider's keys", "error", err, "attempts", failed, "hasKeys", hasKeys)
 	}
 	if hasKeys {
 		return minRefresh
 	}
-	return interval
+	return retryInterval
 }
 
 // close stops fetching.
 func (s *Set) close() {
 	s.stop()
-	<-s.over
+	<-s.stopped
 }
 
 // Problem returns the error from the last fetch, if any.
@@ -324,7 +358,8 @@ func (s *Set) Problem() error {
 const labelProvider = "provider" // the issuer, or the URL of the keys
 
 var ageDesc = prometheus.NewDesc("tollgate_proxy_key_set_age_seconds",
-	"Time since the node last fetched an identity provider's keys or, if it has none, since an API first needed them.", []string{labelProvider}, nil)
+	"Time since the node last fetched an identity provider's keys or, if it has none, since an API first needed them.",
+	[]string{labelProvider}, nil)
 
 // Describe implements prometheus.Collector.
 func (s *Sets) Describe(to chan<- *prometheus.Desc) {
@@ -336,12 +371,13 @@ func (s *Sets) Describe(to chan<- *prometheus.Desc) {
 func (s *Sets) Collect(to chan<- prometheus.Metric) {
 	s.mu.Lock()
 	ages := map[string]float64{} // an issuer may be the URL of another provider's keys
-	for source, set := range s.users {
+	for source, set := range s.bySource {
 		set.mu.Lock()
-		ages[source.String()] = max(ages[source.String()], time.Since(set.fresh).Seconds())
+		ages[source.String()] = max(ages[source.String()], time.Since(set.fetchedAt).Seconds())
 		set.mu.Unlock()
 	}
 	s.mu.Unlock()
+
 	for provider, age := range ages {
 		to <- prometheus.MustNewConstMetric(ageDesc, prometheus.GaugeValue, age, provider)
 	}

@@ -143,7 +143,7 @@ func TestRotation(t *testing.T) {
 			if got := p.fetches(); got != i+2 {
 				t.Errorf("%d fetches, want %d", got, i+2)
 			}
-			time.Sleep(interval - time.Duration(i)*time.Millisecond) // a little early
+			time.Sleep(retryInterval - time.Duration(i)*time.Millisecond) // a little early
 		}
 	})
 }
@@ -153,8 +153,8 @@ func TestRotation(t *testing.T) {
 func TestRenewOvertakenByFetch(t *testing.T) {
 	for name, asked := range map[string]time.Time{"triggered by a token": time.Now(), "scheduled": {}} {
 		t.Run(name, func(t *testing.T) {
-			set := &Set{asked: asked, due: time.Now().Add(refresh), next: newRound(), over: make(chan struct{})}
-			defer close(set.over)
+			set := &Set{triggeredAt: asked, due: time.Now().Add(defaultRefresh), next: newRound(), stopped: make(chan struct{})}
+			defer close(set.stopped)
 
 			set.mu.Lock()
 			renewed := make(chan bool, 1)
@@ -188,7 +188,7 @@ func TestInventedKeys(t *testing.T) {
 			time.Sleep(5 * time.Millisecond)
 		}
 		for i := 2; i < len(p.at); i++ {
-			if d := p.at[i].Sub(p.at[i-1]); d < interval {
+			if d := p.at[i].Sub(p.at[i-1]); d < retryInterval {
 				t.Errorf("two fetches within %v", d)
 			}
 		}
@@ -283,7 +283,7 @@ func TestProviderDown(t *testing.T) {
 			t.Errorf("the problem is %v", err)
 		}
 		p.set(func() { p.down = false })
-		time.Sleep(interval)
+		time.Sleep(retryInterval)
 		synctest.Wait()
 		if set.Current() == nil {
 			t.Error("the provider is back, and there are no keys")
