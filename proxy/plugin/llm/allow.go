@@ -17,7 +17,8 @@ type Unpriced struct {
 }
 
 func (e *Unpriced) Error() string {
-	return fmt.Sprintf("the gateway can't price %s; remove it, or ask the operator to add %s to llm.allow", e.Field, e.Allow)
+	return fmt.Sprintf("the gateway can't price %s; remove it, or ask the operator to add %s to llm.allow",
+		e.Field, e.Allow)
 }
 
 // synonyms maps the providers' names for a feature to the one entry of llm.allow that admits it everywhere.
@@ -59,11 +60,16 @@ func (w *walk) admit(feature, value string) {
 	if w.err != nil || w.allows(feature) || w.allows(value) {
 		return
 	}
+
 	field := w.field()
 	name, _, _ := strings.Cut(field[strings.LastIndexByte(field, '.')+1:], "[")
-	if name != "tools" && w.allows(name) || feature == "mcp_servers" && w.allows("mcp") {
+	if name != "tools" && w.allows(name) {
 		return
 	}
+	if feature == "mcp_servers" && w.allows("mcp") {
+		return
+	}
+
 	if value != "" {
 		field += " (" + value + ")"
 	}
@@ -100,7 +106,8 @@ func (w *walk) stored(feature string) {
 	w.admit(feature, "")
 }
 
-// matched returns the name that the last call of is matched. It is valid until the field's value is read as an object.
+// matched returns the name that the last call of isField matched. It is valid until the field's value is read as an
+// object.
 func (w *walk) matched() string { return w.seen[len(w.seen)-1] }
 
 // readSurcharge, readHosted and readStored read a field whose presence turns on the feature of the same name.

@@ -18,37 +18,40 @@ func (anthropic) find(path string) (*endpoint, string) { return anthropicEndpoin
 
 func readMessages(w *walk) {
 	switch {
-	case w.is("messages", "system"):
+	case w.isField("messages", "system"):
 		w.readContent(readAnthropicBlock)
-	case w.is("tools"):
+	case w.isField("tools"):
 		w.readContent(readAnthropicTool)
-	case w.is("max_tokens"): // includes the thinking budget
+
+	case w.isField("max_tokens"): // includes the thinking budget
 		w.readLimit()
-	case w.is("stream"):
+	case w.isField("stream"):
 		w.readStream()
-	case w.is("cache_control"):
+	case w.isField("cache_control"):
 		w.readCacheControl()
-	case w.is("service_tier"):
+
+	case w.isField("service_tier"):
 		w.readOption("auto", "standard_only")
-	case w.is("speed"):
+	case w.isField("speed"):
 		w.readOption("standard")
-	case w.is("inference_geo"):
+	case w.isField("inference_geo"):
 		w.readOption("global")
-	case w.is("fallbacks", "models"):
+	case w.isField("fallbacks", "models"):
 		w.readSurcharge()
-	case w.is("mcp_servers", "plugins"):
+	case w.isField("mcp_servers", "plugins"):
 		w.readHosted()
-	case w.is("container"):
+
+	case w.isField("container"):
 		w.readStored()
-	case w.is("thread"):
+	case w.isField("thread"):
 		w.object(func() {
-			if w.is("previous_message_id") && w.isSet() {
+			if w.isField("previous_message_id") && w.isSet() {
 				w.stored("thread")
 			}
 		})
-	case w.is("resumption"):
+	case w.isField("resumption"):
 		w.object(func() {
-			if w.is("token") && w.isSet() {
+			if w.isField("token") && w.isSet() {
 				w.stored("resumption")
 			}
 		})
@@ -62,27 +65,28 @@ func readAnthropicBlock(w *walk) {
 	var remote bool
 	w.object(func() {
 		switch {
-		case w.is("type"):
+		case w.isField("type"):
 			kind = w.word()
-		case w.is("role"):
+		case w.isField("role"):
 			w.addMessage()
-		case w.is("content"):
+		case w.isField("content"):
 			w.readContent(readAnthropicBlock)
-		case w.is("source"):
+		case w.isField("source"):
 			data, remote = readAnthropicSource(w)
-		case w.is("file_id"):
+		case w.isField("file_id"):
 			w.readStored()
-		case w.is("cache_control"):
+		case w.isField("cache_control"):
 			w.readCacheControl()
-		case w.is("tool", "tool_changes"):
+		case w.isField("tool", "tool_changes"):
 			w.readContent(readAnthropicBlock)
-		case w.is("definition"): // of a tool that is added during the conversation
+		case w.isField("definition"): // of a tool that is added during the conversation
 			w.readContent(readAnthropicTool)
-		case w.is("id", "tool_use_id", "signature", "data", "encrypted_content"):
+		case w.isField("id", "tool_use_id", "signature", "data", "encrypted_content"):
 		default:
 			w.readText()
 		}
 	})
+
 	switch {
 	case kind == "image" && remote:
 		w.addImageURL()
@@ -103,13 +107,13 @@ func readAnthropicSource(w *walk) (data int, remote bool) {
 	}
 	w.object(func() {
 		switch {
-		case w.is("data"):
+		case w.isField("data"):
 			_, data = w.scalar()
-		case w.is("url"):
+		case w.isField("url"):
 			remote = w.isSet()
-		case w.is("file_id"):
+		case w.isField("file_id"):
 			w.readStored()
-		case w.is("content"):
+		case w.isField("content"):
 			w.readContent(readAnthropicBlock)
 		}
 	})
@@ -122,16 +126,17 @@ func readAnthropicTool(w *walk) {
 	var uses int64
 	w.object(func() {
 		switch {
-		case w.is("type"):
+		case w.isField("type"):
 			kind = w.word()
 		case string(w.name) == "max_uses":
 			uses = max(uses, w.callLimit())
-		case w.is("cache_control"):
+		case w.isField("cache_control"):
 			w.readCacheControl()
 		default:
 			w.readText()
 		}
 	})
+
 	switch name := toolName(kind); name {
 	case "", "custom", "bash", "text_editor", "memory", "wait", "computer", "computer_toolset", "browser_toolset":
 	case "web_search":
@@ -194,6 +199,7 @@ func (anthropic) errorBody(status, code int, message string) []byte {
 		Message string `json:"message"`
 		Code    int    `json:"code"`
 	}
+
 	kind, known := anthropicErrorTypes[status]
 	switch {
 	case known:
@@ -202,6 +208,7 @@ func (anthropic) errorBody(status, code int, message string) []byte {
 	default:
 		kind = "invalid_request_error"
 	}
+
 	return marshal(struct {
 		Type  string `json:"type"`
 		Error detail `json:"error"`
@@ -215,6 +222,7 @@ func (anthropic) modelList(names []string) []byte {
 		DisplayName string `json:"display_name"`
 		CreatedAt   string `json:"created_at"`
 	}
+
 	list := struct {
 		Data    []model `json:"data"`
 		HasMore bool    `json:"has_more"`
@@ -223,7 +231,8 @@ func (anthropic) modelList(names []string) []byte {
 	}{Data: make([]model, len(names))}
 	for i, name := range names {
 		list.Data[i] = model{"model", name, name, "1970-01-01T00:00:00Z"}
-		list.FirstID, list.LastID = &names[0], &names[i]
+		list.FirstID = &names[0]
+		list.LastID = &names[i]
 	}
 	return marshal(list)
 }

@@ -21,7 +21,8 @@ var geminiEndpoints = func() map[string]*endpoint {
 			{path: ":streamGenerateContent", response: geminiResponse, streams: true},
 			{path: ":countTokens", kind: CountTokens},
 		} {
-			e.path, e.read = version+"/models/"+modelPlaceholder+e.path, readGemini
+			e.path = version + "/models/" + modelPlaceholder + e.path
+			e.read = readGemini
 			endpoints[e.path] = &e
 		}
 	}
@@ -43,40 +44,40 @@ func (gemini) find(path string) (*endpoint, string) {
 
 func readGemini(w *walk) {
 	switch {
-	case w.is("contents", "system_instruction"):
+	case w.isField("contents", "system_instruction"):
 		w.readContent(readGeminiPart)
-	case w.is("tools"):
+	case w.isField("tools"):
 		w.object(func() { readGeminiTool(w) })
-	case w.is("generation_config"):
+	case w.isField("generation_config"):
 		w.object(func() { readGenerationConfig(w) })
-	case w.is("cached_content"):
+	case w.isField("cached_content"):
 		w.readStored()
-	case w.is("service_tier"):
+	case w.isField("service_tier"):
 		w.readOption("unspecified", "service_tier_unspecified", "standard", "flex", "auto")
-	case w.is("continuation_token"):
+	case w.isField("continuation_token"):
 		w.unbounded = w.isSet() || w.unbounded
-	case w.endpoint.kind == CountTokens && w.is("generate_content_request"):
+	case w.endpoint.kind == CountTokens && w.isField("generate_content_request"):
 		w.object(func() { readGemini(w) })
 	}
 }
 
 func readGenerationConfig(w *walk) {
 	switch {
-	case w.is("max_output_tokens"): // includes the thinking budget
+	case w.isField("max_output_tokens"): // includes the thinking budget
 		w.readLimit()
-	case w.is("candidate_count"):
+	case w.isField("candidate_count"):
 		w.readChoices()
-	case w.is("response_modalities"):
+	case w.isField("response_modalities"):
 		w.readModalities()
-	case w.is("speech_config", "image_config"):
+	case w.isField("speech_config", "image_config"):
 		w.readSurcharge()
-	case w.is("response_format"):
+	case w.isField("response_format"):
 		w.object(func() {
-			if w.is("audio", "image", "video") {
+			if w.isField("audio", "image", "video") {
 				w.readSurcharge()
 			}
 		})
-	case w.is("response_schema", "response_json_schema"):
+	case w.isField("response_schema", "response_json_schema"):
 		w.readText()
 	}
 }
@@ -85,12 +86,12 @@ func readGenerationConfig(w *walk) {
 // run at the provider.
 func readGeminiTool(w *walk) {
 	switch {
-	case w.is("function_declarations", "computer_use"):
+	case w.isField("function_declarations", "computer_use"):
 		w.readText()
-	case w.is("google_search", "google_search_retrieval", "enterprise_web_search", "code_execution", "url_context",
+	case w.isField("google_search", "google_search_retrieval", "enterprise_web_search", "code_execution", "url_context",
 		"google_maps", "mcp_servers"):
 		w.readHosted()
-	case w.is("file_search", "retrieval"):
+	case w.isField("file_search", "retrieval"):
 		if w.isSet() {
 			w.Pinned = true
 			w.hosted(w.matched(), "")
@@ -107,13 +108,13 @@ func readGeminiTool(w *walk) {
 func readGeminiPart(w *walk) {
 	w.object(func() {
 		switch {
-		case w.is("role"):
+		case w.isField("role"):
 			w.addMessage()
-		case w.is("parts", "function_response"):
+		case w.isField("parts", "function_response"):
 			w.readContent(readGeminiPart)
-		case w.is("inline_data", "file_data"):
+		case w.isField("inline_data", "file_data"):
 			w.each(func() { readGeminiMedia(w) })
-		case w.is("id", "thought_signature"):
+		case w.isField("id", "thought_signature"):
 		default:
 			w.readText()
 		}
@@ -125,21 +126,24 @@ func readGeminiMedia(w *walk) {
 	var data int
 	w.object(func() {
 		switch {
-		case w.is("mime_type"):
+		case w.isField("mime_type"):
 			mimeType = w.word()
-		case w.is("data"):
+		case w.isField("data"):
 			_, data = w.scalar()
-		case w.is("file_uri"):
+		case w.isField("file_uri"):
 			uri = w.word()
 			if uri != "" && !isPublicURL(uri) {
 				w.stored("file_data")
 			}
 		}
 	})
+
 	kind, subtype, _ := strings.Cut(strings.ToLower(strings.TrimSpace(mimeType)), "/")
-	if youTubeURL.MatchString(uri) || subtype == "ogg" && kind != "audio" || subtype == "mp4" && kind == "application" {
+	mayBeVideo := (subtype == "ogg" && kind != "audio") || (subtype == "mp4" && kind == "application")
+	if youTubeURL.MatchString(uri) || mayBeVideo {
 		kind = "video"
 	}
+
 	switch {
 	case kind == "audio" || kind == "video": // a video's sound is billed as audio
 		w.addUnseen()
@@ -222,6 +226,7 @@ func (gemini) errorBody(status, code int, message string) []byte {
 		Status  string `json:"status"`
 		Details []info `json:"details"`
 	}
+
 	name, known := geminiStatuses[status]
 	switch {
 	case known:
@@ -230,6 +235,7 @@ func (gemini) errorBody(status, code int, message string) []byte {
 	default:
 		name = "INVALID_ARGUMENT"
 	}
+
 	return marshal(struct {
 		Error detail `json:"error"`
 	}{detail{status, message, name, []info{{"type.googleapis.com/google.rpc.ErrorInfo", strconv.Itoa(code), "tollgate"}}}})

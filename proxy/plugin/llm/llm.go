@@ -80,6 +80,7 @@ func Find(method, path string, hint config.ProviderType) (op Operation, ok bool)
 		op.Kind = ListModels
 		return op, true
 	}
+
 	op.endpoint, op.model = formatOf(op.Provider).find(path)
 	if method != http.MethodPost || op.endpoint == nil {
 		return Operation{}, false
@@ -153,29 +154,38 @@ func (op Operation) Read(query []byte, body [][]byte, allow []string) (*Request,
 	if op.Kind == ListModels {
 		return r, nil
 	}
+
 	spec := bodyFields
 	if op.model != "" {
 		spec = modelCopyFields
 	}
 	var err error
-	if r.body, err = spec.Read(body); err != nil {
+	r.body, err = spec.Read(body)
+	if err != nil {
 		return nil, err
 	}
+
 	if op.model == "" {
 		r.Model, _ = r.body.Text(modelField)
 	}
 	if r.Model == "" || len(r.Model) > maxModel {
 		return nil, fmt.Errorf("the field model must be a string of 1 to %d bytes", maxModel)
 	}
-	r.provider, r.Stream, r.choices, r.prompts = op.Provider, op.endpoint.streams, 1, 1
+
+	r.provider = op.Provider
+	r.Stream = op.endpoint.streams
+	r.choices = 1
+	r.prompts = 1
 	for _, piece := range body {
 		r.size += int64(len(piece))
 	}
+
 	w := &walk{Request: r, cursor: r.body.Cursor(), allow: allow}
 	w.object(func() { op.endpoint.read(w) })
 	if w.err != nil {
 		return nil, w.err
 	}
+
 	if r.Stream && op.endpoint.optInUsage {
 		if err := r.askForUsage(); err != nil {
 			return nil, err
@@ -195,6 +205,7 @@ func (r *Request) askForUsage() error {
 	if string(r.body.Raw(includeUsageField)) == "true" {
 		return nil
 	}
+
 	r.AddedUsage = true
 	switch kind := r.body.Kind(optionsField); {
 	case kind == jsonstrict.Missing || kind == jsonstrict.Null:
@@ -219,6 +230,7 @@ func keptQuery(query []byte) []byte {
 	if len(query) == 0 {
 		return nil
 	}
+
 	sent, _ := url.ParseQuery(string(query)) // malformed parameters are dropped like unknown ones
 	kept := url.Values{}
 	for _, name := range []string{"api-version", "beta"} {

@@ -43,7 +43,9 @@ func (r *Request) NewMeter(p *config.Price, status int, events bool) *Meter {
 	m := &Meter{demand: r.demand, price: p, streamed: r.Stream || events}
 	if status < 300 && r.endpoint != nil && r.endpoint.response != nil {
 		m.response = r.endpoint.response
-		m.body.root, m.body.emit, m.body.plain = m.response.tree, m.observe, !events
+		m.body.root = m.response.tree
+		m.body.emit = m.observe
+		m.body.plain = !events
 		m.body.reset()
 	}
 	return m
@@ -58,21 +60,27 @@ func (m *Meter) Write(p []byte) {
 
 func (m *Meter) observe(e *event) {
 	if e.text > 0 {
-		m.text, m.pieces = m.text+e.text, m.pieces+1
-		m.output, m.final = true, false
+		m.text += e.text
+		m.pieces++
+		m.output = true
+		m.final = false
 	}
 	m.finished += e.finished
 	m.failed = m.failed || e.failed || e.kind.is("error") || e.kind.is("response.failed")
+
 	last := e.hasUsage() && (!m.streamed || m.response.last(e, m.finished >= m.demand.choices))
 	m.searches.observe(e, last)
 	if !e.hasUsage() {
 		return
 	}
+
 	before := m.counts[outputCount]
 	m.counts.raise(&e.usage)
 	m.counts.raise(&e.iterations)
 	if m.counts[outputCount] > before {
-		m.text, m.pieces, m.ahead = 0, 0, 0
+		m.text = 0
+		m.pieces = 0
+		m.ahead = 0
 		if !m.output {
 			m.ahead = m.counts[outputCount]
 		}
@@ -114,18 +122,25 @@ func (m *Meter) Bill(e Ending) Bill {
 	if m.response == nil {
 		return Bill{}
 	}
-	t, searches := m.reported(), m.searches.count()
+
+	t := m.reported()
+	searches := m.searches.count()
 	reported := m.demand.cost(m.price, t, searches)
 	text := m.text + m.body.pendingText()
-	output := m.output || text > 0 || t.Reasoning > 0 || searches > 0 && m.price.WebSearch > 0
+	hasPaidSearches := searches > 0 && m.price.WebSearch > 0
+	output := m.output || text > 0 || t.Reasoning > 0 || hasPaidSearches
+	// The counts of a complete response need no estimate if no output has followed them.
+	fullyCounted := e == Complete && !m.failed && output && text == 0 && t.Output > 0
+
 	switch {
 	case m.failed && !output && t.Output == 0: // even if the error reports the input
 		return Bill{}
-	case m.final, e == Complete && !m.failed && output && text == 0 && t.Output > 0:
+	case m.final || fullyCounted:
 		return Bill{Tokens: t, Searches: searches, Units: reported}
 	case !output && (m.failed || e == Broken):
 		return Bill{}
 	}
+
 	if t.allInput() == 0 {
 		t.Input = m.demand.maxInput(m.price)
 		if !m.demand.unseen {
@@ -133,6 +148,7 @@ func (m *Meter) Bill(e Ending) Bill {
 		}
 	}
 	t.Output += max(0, max(estimate(text), m.pieces)-m.ahead) // an event has at least one token
+
 	units := m.demand.reservation(m.price)
 	if e != TimedOut || m.failed {
 		units = min(units, m.demand.cost(m.price, t, searches))

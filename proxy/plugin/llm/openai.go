@@ -24,18 +24,19 @@ func (openAI) find(path string) (*endpoint, string) { return openAIEndpoints[pat
 
 func readChat(w *walk) {
 	switch {
-	case w.is("messages"):
+	case w.isField("messages"):
 		w.readContent(readOpenAIItem)
-	case w.is("max_tokens", "max_completion_tokens"):
+	case w.isField("max_tokens", "max_completion_tokens"):
 		w.readLimit()
-	case w.is("n", "best_of"):
+	case w.isField("n", "best_of"):
 		w.readChoices()
-	case w.is("functions", "response_format"):
+	case w.isField("functions", "response_format"):
 		w.readText()
-	case w.is("prediction"):
+	case w.isField("prediction"):
 		before := w.text
 		w.readText()
-		w.predicted, w.text = w.text-before, before
+		w.predicted = w.text - before
+		w.text = before
 	default:
 		readOpenAIGeneration(w)
 	}
@@ -43,22 +44,22 @@ func readChat(w *walk) {
 
 func readResponses(w *walk) {
 	switch {
-	case w.is("input", "instructions"):
+	case w.isField("input", "instructions"):
 		if w.cursor.Kind() == jsonstrict.String {
 			w.addMessage()
 		}
 		w.readContent(readResponsesItem)
-	case w.is("text"):
+	case w.isField("text"):
 		w.readText()
-	case w.is("max_output_tokens"):
+	case w.isField("max_output_tokens"):
 		w.readLimit()
 	case string(w.name) == "max_tool_calls":
 		w.toolCalls = max(w.toolCalls, w.callLimit())
-	case w.is("previous_response_id", "conversation", "prompt"):
+	case w.isField("previous_response_id", "conversation", "prompt"):
 		w.readStored()
-	case w.is("multi_agent"):
+	case w.isField("multi_agent"):
 		w.object(func() {
-			if w.is("enabled") && w.isSet() {
+			if w.isField("enabled") && w.isSet() {
 				w.hosted("multi_agent", "")
 			}
 		})
@@ -70,17 +71,17 @@ func readResponses(w *walk) {
 // readOpenAIGeneration reads the fields that Chat Completions and Responses share.
 func readOpenAIGeneration(w *walk) {
 	switch {
-	case w.is("stream"):
+	case w.isField("stream"):
 		w.readStream()
-	case w.is("tools"):
+	case w.isField("tools"):
 		w.readContent(readOpenAITool)
-	case w.is("modalities"):
+	case w.isField("modalities"):
 		w.readModalities()
-	case w.is("background", "audio", "image_config"):
+	case w.isField("background", "audio", "image_config"):
 		w.readSurcharge()
-	case w.is("web_search_options", "search_parameters", "data_sources", "plugins"):
+	case w.isField("web_search_options", "search_parameters", "data_sources", "plugins"):
 		w.readHosted()
-	case w.is("prompt_cache_options", "cache_control"):
+	case w.isField("prompt_cache_options", "cache_control"):
 		w.readCacheControl()
 	default:
 		readOpenAIRouting(w)
@@ -90,26 +91,26 @@ func readOpenAIGeneration(w *walk) {
 // readOpenAIRouting reads the fields that decide which model serves a request, and at which price.
 func readOpenAIRouting(w *walk) {
 	switch {
-	case w.is("model"):
+	case w.isField("model"):
 		if strings.Contains(w.Model, ":online") { // OpenRouter's web search, which a wildcard price would match
 			w.hosted("web_search", ":online")
 		}
-	case w.is("service_tier"):
+	case w.isField("service_tier"):
 		w.readOption("auto", "default", "flex")
-	case w.is("speed"):
+	case w.isField("speed"):
 		w.readOption("standard")
-	case w.is("inference_geo"):
+	case w.isField("inference_geo"):
 		w.readOption("global")
-	case w.is("models", "route", "fallbacks"):
+	case w.isField("models", "route", "fallbacks"):
 		w.readSurcharge()
-	case w.is("preset"):
+	case w.isField("preset"):
 		w.readStored()
 	}
 }
 
 func readEmbeddings(w *walk) {
 	w.embeds = true
-	if !w.is("input") {
+	if !w.isField("input") {
 		readOpenAIRouting(w)
 		return
 	}
@@ -117,6 +118,7 @@ func readEmbeddings(w *walk) {
 		w.readContent(readOpenAIItem)
 		return
 	}
+
 	var prompts int64
 	w.cursor.Items(func(int) {
 		if w.cursor.Kind() != jsonstrict.Number { // a list of token IDs is a single prompt
@@ -131,24 +133,31 @@ func readEmbeddings(w *walk) {
 // among the stored responses.
 func readResponsesItem(w *walk) {
 	var kind string
-	var id, content, encrypted bool
+	var hasID, hasContent, encrypted bool
 	w.object(func() {
 		switch {
-		case w.is("type"):
+		case w.isField("type"):
 			kind = w.word()
-		case w.is("id"):
-			id = w.isSet()
-		case w.is("encrypted_content"):
+		case w.isField("id"):
+			hasID = w.isSet()
+		case w.isField("encrypted_content"):
 			encrypted = w.readEncrypted()
-		case w.is("content", "result"):
-			content = w.cursor.Kind() != jsonstrict.Null
+		case w.isField("content", "result"):
+			hasContent = w.cursor.Kind() != jsonstrict.Null
 			w.readContent(readOpenAIItem)
 		default:
 			readOpenAIField(w)
 		}
 	})
-	if kind == "item_reference" || id && (kind == "reasoning" && !encrypted ||
-		!content && (kind == "" || kind == "message" || kind == "image_generation_call")) {
+
+	lacksContent := false
+	switch kind {
+	case "reasoning":
+		lacksContent = !encrypted
+	case "", "message", "image_generation_call":
+		lacksContent = !hasContent
+	}
+	if kind == "item_reference" || (hasID && lacksContent) {
 		w.stored("item_reference")
 	}
 }
@@ -158,28 +167,28 @@ func readOpenAIItem(w *walk) { w.object(func() { readOpenAIField(w) }) }
 
 func readOpenAIField(w *walk) {
 	switch {
-	case w.is("type", "id", "call_id", "tool_call_id", "status", "detail", "encrypted_content"):
-	case w.is("role"):
+	case w.isField("type", "id", "call_id", "tool_call_id", "status", "detail", "encrypted_content"):
+	case w.isField("role"):
 		w.addMessage()
-	case w.is("content", "output", "file"):
+	case w.isField("content", "output", "file"):
 		w.readContent(readOpenAIItem)
-	case w.is("image_url"):
+	case w.isField("image_url"):
 		readImageURL(w)
-	case w.is("file_data"):
+	case w.isField("file_data"):
 		if _, size := w.scalar(); size > 0 {
 			w.addDocument(size)
 		}
-	case w.is("file_url"):
+	case w.isField("file_url"):
 		if w.isSet() {
 			w.addUnseen()
 		}
-	case w.is("file_id", "container_id", "audio"): // a message's audio is the ID of an earlier response
+	case w.isField("file_id", "container_id", "audio"): // a message's audio is the ID of an earlier response
 		w.readStored()
-	case w.is("input_audio", "audio_url", "input_video", "video_url"):
+	case w.isField("input_audio", "audio_url", "input_video", "video_url"):
 		w.readHosted()
-	case w.is("tools"):
+	case w.isField("tools"):
 		w.readContent(readOpenAITool)
-	case w.is("prompt_cache_breakpoint", "cache_control"):
+	case w.isField("prompt_cache_breakpoint", "cache_control"):
 		w.readCacheControl()
 	default:
 		w.readText()
@@ -190,7 +199,7 @@ func readOpenAIField(w *walk) {
 func readImageURL(w *walk) {
 	if w.cursor.Kind() == jsonstrict.Object {
 		w.object(func() {
-			if w.is("url") {
+			if w.isField("url") {
 				readImageURL(w)
 			}
 		})
@@ -212,28 +221,29 @@ func readOpenAITool(w *walk) {
 	var kind, execution, environment string
 	w.object(func() {
 		switch {
-		case w.is("type"):
+		case w.isField("type"):
 			kind = w.word()
-		case w.is("execution"):
+		case w.isField("execution"):
 			execution = w.word()
-		case w.is("tools"):
+		case w.isField("tools"):
 			w.readContent(readOpenAITool)
-		case w.is("environment"):
+		case w.isField("environment"):
 			environment = readToolResources(w)
-		case w.is("container", "input_image_mask"):
+		case w.isField("container", "input_image_mask"):
 			if w.cursor.Kind() == jsonstrict.String {
 				w.readStored()
 			} else {
 				readToolResources(w)
 			}
-		case w.is("vector_store_ids"):
+		case w.isField("vector_store_ids"):
 			w.Pinned = true
-		case w.is("cache_control"):
+		case w.isField("cache_control"):
 			w.readCacheControl()
 		default:
 			w.readText()
 		}
 	})
+
 	if kind == "" || kind == "function" {
 		return
 	}
@@ -257,9 +267,9 @@ func readToolResources(w *walk) (kind string) {
 	}
 	w.object(func() {
 		switch {
-		case w.is("type"):
+		case w.isField("type"):
 			kind = w.word()
-		case w.is("file_id", "file_ids", "container_id"):
+		case w.isField("file_id", "file_ids", "container_id"):
 			w.readStored()
 		}
 	})
@@ -338,6 +348,7 @@ func (openAI) errorBody(status, code int, message string) []byte {
 		Param   *string `json:"param"`
 		Code    string  `json:"code"`
 	}
+
 	kind := "invalid_request_error"
 	switch {
 	case status == http.StatusUnauthorized:
@@ -351,6 +362,7 @@ func (openAI) errorBody(status, code int, message string) []byte {
 	case status >= http.StatusInternalServerError:
 		kind = "server_error"
 	}
+
 	return marshal(struct {
 		Error detail `json:"error"`
 	}{detail{Message: message, Type: kind, Code: strconv.Itoa(code)}})

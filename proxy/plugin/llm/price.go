@@ -15,7 +15,8 @@ const (
 	messageTokens = 4
 	// imageTokens estimates an image. An inline image reserves at least maxImageTokens, because a small file can
 	// have many pixels.
-	imageTokens, maxImageTokens = 1_500, 5_000
+	imageTokens    = 1_500
+	maxImageTokens = 5_000
 )
 
 // Tokens counts the tokens of a request by price. No token is in more than one field, so Input excludes cached tokens
@@ -58,15 +59,18 @@ func (r *Request) HasOutput() bool { return r.endpoint.kind == Generate && !r.em
 func (r *Request) TokenLimit() int64 { return r.limit * r.choices }
 
 func (d *demand) reservation(p *config.Price) int64 {
-	input, output := d.maxInput(p), d.maxOutput(p)
+	input := d.maxInput(p)
+	output := d.maxOutput(p)
 	inputRate, outputRate := d.highestRates(&p.Rates)
 	for i := range p.Tiers {
 		// MaxInput caps the tokens that are reserved, but the provider may accept a longer body and bill it in a higher tier.
 		if tier := &p.Tiers[i]; max(input, d.size) > tier.Above {
 			in, out := d.highestRates(&tier.Rates)
-			inputRate, outputRate = max(inputRate, in), max(outputRate, out)
+			inputRate = max(inputRate, in)
+			outputRate = max(outputRate, out)
 		}
 	}
+
 	return max(1, amount(0).plus(input, inputRate).plus(output, outputRate).plusSearches(d.maxSearches(), p).units())
 }
 
@@ -109,6 +113,7 @@ func (d *demand) cacheWriteRates(r *config.Rates) (write, longWrite config.Decim
 	if r.CacheWrite != nil {
 		write = *r.CacheWrite
 	}
+
 	switch {
 	case r.CacheWrite1h != nil:
 		return write, *r.CacheWrite1h
@@ -126,6 +131,7 @@ func (d *demand) cost(p *config.Price, t Tokens, searches int64) int64 {
 			r = &p.Tiers[i].Rates
 		}
 	}
+
 	write, longWrite := d.cacheWriteRates(r)
 	return amount(0).plus(t.Input, r.Input).plus(t.CachedInput, r.CachedInput).
 		plus(t.CacheWrite, write).plus(t.CacheWrite1h, longWrite).
@@ -136,9 +142,9 @@ func (d *demand) cost(p *config.Price, t Tokens, searches int64) int64 {
 type amount int64
 
 func (a amount) plus(tokens int64, rate config.Decimal) amount {
-	const most = maxUnits * amount(config.One)
-	if rate > 0 && amount(tokens) > (most-a)/amount(rate) {
-		return most
+	const maxAmount = maxUnits * amount(config.One)
+	if rate > 0 && amount(tokens) > (maxAmount-a)/amount(rate) {
+		return maxAmount
 	}
 	return a + amount(tokens)*amount(rate)
 }

@@ -124,8 +124,8 @@ type scanner struct {
 	size int64
 	// quoted is true within a string, and escaped after a backslash in it.
 	quoted, escaped bool
-	// name is true if the next string is a field's name.
-	name bool
+	// expectsName is true if the next string is a field's name.
+	expectsName bool
 }
 
 type container struct {
@@ -159,6 +159,7 @@ func (s *scanner) write(p []byte) {
 			p = p[s.readString(p):]
 			continue
 		}
+
 		switch c := p[0]; c {
 		case '"':
 			s.endLiteral()
@@ -195,12 +196,14 @@ func (s *scanner) readString(p []byte) int {
 		}
 		return 1
 	}
+
 	n := 0
 	for n < len(p) && p[n] != '"' && p[n] != '\\' {
 		n++
 	}
 	s.word.add(p[:n])
 	s.size += int64(n)
+
 	switch {
 	case n == len(p):
 		return n
@@ -214,24 +217,28 @@ func (s *scanner) readString(p []byte) int {
 
 func (s *scanner) endString() {
 	switch {
-	case s.name:
-		s.name, s.next = false, s.open[s.depth-1].node.fields[string(s.word.text())]
+	case s.expectsName:
+		s.expectsName = false
+		s.next = s.open[s.depth-1].node.fields[string(s.word.text())]
 	case s.size > 0:
-		s.found()
+		s.recordValue()
 	}
-	s.quoted, s.word.size, s.size = false, 0, 0
+	s.quoted = false
+	s.word.size = 0
+	s.size = 0
 }
 
 func (s *scanner) endLiteral() {
 	if s.word.size > 0 && !s.word.is("null") && !s.word.is("false") {
 		s.size = int64(s.word.size)
-		s.found()
+		s.recordValue()
 	}
-	s.word.size, s.size = 0, 0
+	s.word.size = 0
+	s.size = 0
 }
 
-// found records the value in s.word.
-func (s *scanner) found() {
+// recordValue records the value in s.word.
+func (s *scanner) recordValue() {
 	switch role := s.role(); role {
 	case ignored, iteration, choice, item:
 	case itemType:
@@ -240,7 +247,8 @@ func (s *scanner) found() {
 		s.item.free = isFreeAction(&s.word)
 	case searchCount:
 		n, ok := s.count()
-		s.event.searchCount, s.event.hasSearchCount = max(s.event.searchCount, n), s.event.hasSearchCount || ok
+		s.event.searchCount = max(s.event.searchCount, n)
+		s.event.hasSearchCount = s.event.hasSearchCount || ok
 	case outputText:
 		s.event.text += s.size
 	case eventType:
@@ -283,14 +291,16 @@ func (s *scanner) enter(list bool) {
 		s.event.failed = s.event.failed || role == failure
 		s.event.choices = s.event.choices || role == choice
 	}
+
 	if s.skipped > 0 || s.next == nil || s.next.fields == nil || s.depth == len(s.open) {
 		if role != outputText {
 			s.next = nil
 		}
 		s.skipped++
-		s.name = false
+		s.expectsName = false
 		return
 	}
+
 	s.open[s.depth] = container{node: s.next, list: list}
 	s.depth++
 	s.expectItem()
@@ -298,9 +308,11 @@ func (s *scanner) enter(list bool) {
 
 // expectItem prepares for the next field or item of the innermost open container.
 func (s *scanner) expectItem() {
-	s.next, s.name = nil, true
+	s.next = nil
+	s.expectsName = true
 	if c := s.open[s.depth-1]; c.list {
-		s.next, s.name = c.node, false
+		s.next = c.node
+		s.expectsName = false
 	}
 }
 
@@ -312,8 +324,10 @@ func (s *scanner) leave() {
 	if s.depth == 0 {
 		return
 	}
+
 	s.depth--
-	s.next, s.name = nil, false
+	s.next = nil
+	s.expectsName = false
 	switch c := s.open[s.depth]; {
 	case c.list:
 	case c.node.role == item:
@@ -325,6 +339,7 @@ func (s *scanner) leave() {
 		s.emit(&s.event)
 		s.event = event{}
 	}
+
 	if s.depth == 0 {
 		s.next = s.root
 	}
@@ -362,11 +377,13 @@ func (s *eventStream) write(p []byte) {
 			s.scanner.write(p[:n])
 		case s.line.size == 0 && (c == '{' || c == '['): // Gemini reports an error within a stream like this
 			s.reset()
-			s.plain, n = true, 0
+			s.plain = true
+			n = 0
 		default:
 			s.line.add(p[:1])
 			s.data = s.line.is(dataField) || s.line.is(byteOrderMark+dataField)
 		}
+
 		s.afterCR = p[0] == '\r'
 		p = p[n:]
 	}
@@ -378,7 +395,8 @@ func (s *eventStream) endLine() {
 		s.reset()
 	}
 	s.done = s.done || s.line.is("data: [DONE]") || s.line.is("data:[DONE]")
-	s.line.size, s.data = 0, false
+	s.line.size = 0
+	s.data = false
 }
 
 func lineLength(p []byte) int {

@@ -67,7 +67,10 @@ type searchTally struct {
 // observe takes an event. last is true if it has the final usage.
 func (t *searchTally) observe(e *event, last bool) {
 	t.reported = max(t.reported, e.searchCount)
-	t.final = t.final || last && e.hasSearchCount
+	if last && e.hasSearchCount {
+		t.final = true
+	}
+
 	switch {
 	case e.kind.is("response.output_item.added"): // its action is unknown until it is done
 	case e.kind.is("response.output_item.done"), e.kind.is("content_block_start"):

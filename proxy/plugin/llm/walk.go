@@ -22,7 +22,7 @@ type walk struct {
 	err error
 	// path leads to the current value, as in tools[0].type.
 	path []byte
-	// name is the current field's name until its value is read, and folded is the form that is compares.
+	// name is the current field's name until its value is read, and folded is the form that isField compares.
 	name, folded []byte
 	// seen lists the known fields of all open objects. Those of the innermost one start at index first.
 	seen  []string
@@ -35,10 +35,13 @@ func (w *walk) each(visit func()) {
 		visit()
 		return
 	}
+
 	parent := len(w.path)
 	w.cursor.Items(func(i int) {
 		if w.err == nil {
-			w.path = append(strconv.AppendInt(append(w.path, '['), int64(i), 10), ']')
+			w.path = append(w.path, '[')
+			w.path = strconv.AppendInt(w.path, int64(i), 10)
+			w.path = append(w.path, ']')
 			w.each(visit)
 			w.path = w.path[:parent]
 		}
@@ -51,27 +54,33 @@ func (w *walk) object(visit func()) {
 		if w.cursor.Kind() != jsonstrict.Object {
 			return
 		}
-		parent, outer := len(w.path), w.first
+
+		parent := len(w.path)
+		outer := w.first
 		w.first = len(w.seen)
 		w.cursor.Fields(func(name []byte) {
 			if w.err != nil {
 				return
 			}
+
 			if parent > 0 {
 				w.path = append(w.path, '.')
 			}
 			w.path = append(w.path, name...)
-			w.name, w.folded = name, jsonstrict.AppendFolded(w.folded[:0], name)
+			w.name = name
+			w.folded = jsonstrict.AppendFolded(w.folded[:0], name)
 			visit()
 			w.path = w.path[:parent]
 		})
-		w.seen, w.first = w.seen[:w.first], outer
+
+		w.seen = w.seen[:w.first]
+		w.first = outer
 	})
 }
 
-// is reports whether the current field has one of the names, which are in snake case. It rejects the request if the
-// provider might read its value differently, because the field is repeated or spelled in another case.
-func (w *walk) is(names ...string) bool {
+// isField reports whether the current field has one of the names, which are in snake case. It rejects the request if
+// the provider might read its value differently, because the field is repeated or spelled in another case.
+func (w *walk) isField(names ...string) bool {
 	for _, name := range names {
 		camel := w.provider == config.Gemini && equalWithoutUnderscores(w.folded, name)
 		switch {
@@ -151,6 +160,7 @@ func (w *walk) count() int64 {
 	if size == 0 {
 		return 0
 	}
+
 	n, err := strconv.ParseFloat(string(prefix), 64)
 	if err != nil || size > len(prefix) || math.IsNaN(n) {
 		w.fail("must be a number")
@@ -186,7 +196,10 @@ func (w *walk) readStream() {
 func (w *walk) readLimit() {
 	isNull := w.cursor.Kind() == jsonstrict.Null
 	limit := w.count()
-	w.limit, w.unlimited = max(w.limit, limit), w.unlimited || limit == 0 && !isNull
+	w.limit = max(w.limit, limit)
+	if limit == 0 && !isNull {
+		w.unlimited = true
+	}
 }
 
 func (w *walk) readChoices() { w.choices = max(w.choices, w.count()) }
@@ -195,9 +208,11 @@ func (w *walk) readChoices() { w.choices = max(w.choices, w.count()) }
 func (w *walk) readCacheControl() {
 	w.cacheWrite = w.cacheWrite || w.cursor.Kind() != jsonstrict.Null
 	w.object(func() {
-		if w.is("ttl") {
+		if w.isField("ttl") {
 			ttl := w.word()
-			w.longCacheWrite = w.longCacheWrite || ttl != "" && ttl != "5m" && ttl != "30m"
+			if ttl != "" && ttl != "5m" && ttl != "30m" {
+				w.longCacheWrite = true
+			}
 		}
 	})
 }
@@ -261,4 +276,7 @@ func (w *walk) addDocument(size int) {
 }
 
 // addUnseen accounts for input that isn't in the body, so that nothing hints at its size.
-func (w *walk) addUnseen() { w.unbounded, w.unseen = true, true }
+func (w *walk) addUnseen() {
+	w.unbounded = true
+	w.unseen = true
+}
