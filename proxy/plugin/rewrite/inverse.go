@@ -20,18 +20,23 @@ func (r *Rewrite) Inverse() (*Inverse, error) {
 	if err != nil {
 		return nil, err
 	}
-	inverse, captures, expr := &Inverse{pattern: pattern}, map[int]string{}, ""
+
+	captures := map[int]string{}
 	collectCaptures(pattern, captures)
-	for _, p := range r.form {
+
+	expr := ""
+	for _, p := range r.path {
 		expr += regexp.QuoteMeta(p.text)
 		if p.group > 0 {
 			expr += "(?P<" + groupName(p.group) + ">" + captures[p.group] + "|)"
 		}
 	}
-	if inverse.result, err = regexp.Compile("^" + expr + "$"); err != nil {
+
+	result, err := regexp.Compile("^" + expr + "$")
+	if err != nil {
 		return nil, err
 	}
-	return inverse, nil
+	return &Inverse{pattern: pattern, result: result}, nil
 }
 
 // collectCaptures records the expression of each group.
@@ -50,6 +55,7 @@ func (inv *Inverse) Source(result string) (path string, ok bool) {
 	if found == nil {
 		return "", false
 	}
+
 	values := map[string]string{}
 	for i, name := range inv.result.SubexpNames() {
 		values[name] = found[i]
@@ -86,6 +92,7 @@ func sample(re *syntax.Regexp, values map[string]string) string {
 			return value
 		}
 	}
+
 	var b strings.Builder
 	for _, sub := range re.Sub {
 		b.WriteString(sample(sub, values))

@@ -1,15 +1,11 @@
 package rewrite
 
 import (
-	"errors"
 	"fmt"
 	"regexp"
 	"regexp/syntax"
 	"slices"
-	"strings"
 	"unicode/utf8"
-
-	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
 const (
@@ -52,6 +48,7 @@ func newMatcher(expr string) (*matcher, error) {
 	if n := len(program.Inst); n > maxProgram {
 		return nil, fmt.Errorf("compiles to %d instructions, but the limit is %d: use smaller repetitions", n, maxProgram)
 	}
+
 	slow, err := regexp.Compile(`\A(?:` + expr + `)\z`)
 	if err != nil {
 		return nil, err
@@ -63,20 +60,21 @@ func newMatcher(expr string) (*matcher, error) {
 
 // mark numbers the instructions where branches join.
 func (m *matcher) mark() {
-	ways := make([]int, len(m.program.Inst)) // incoming edges per instruction
-	ways[m.program.Start]++
+	inDegree := make([]int, len(m.program.Inst)) // incoming edges per instruction
+	inDegree[m.program.Start]++
 	for i := range m.program.Inst {
 		switch inst := &m.program.Inst[i]; inst.Op {
 		case syntax.InstMatch, syntax.InstFail:
 		case syntax.InstAlt, syntax.InstAltMatch:
-			ways[inst.Arg]++
+			inDegree[inst.Arg]++
 			fallthrough
 		default:
-			ways[inst.Out]++
+			inDegree[inst.Out]++
 		}
 	}
-	m.marked = make([]int32, len(ways))
-	for i, n := range ways {
+
+	m.marked = make([]int32, len(inDegree))
+	for i, n := range inDegree {
 		m.marked[i] = -1
 		if n > 1 {
 			m.marked[i] = int32(m.marks)
@@ -92,6 +90,7 @@ func (m *matcher) match(s *scratch) bool {
 	if bits > maxMarks {
 		return m.matchSlowly(s)
 	}
+
 	words := (bits + 63) / 64
 	s.marks = slices.Grow(s.marks[:0], words)[:words]
 	clear(s.marks)
@@ -99,6 +98,7 @@ func (m *matcher) match(s *scratch) bool {
 	for range m.program.NumCap {
 		s.bounds = append(s.bounds, -1)
 	}
+
 	s.jobs = append(s.jobs[:0], job{int32(m.program.Start), 0})
 	for len(s.jobs) > 0 {
 		j := s.jobs[len(s.jobs)-1]
@@ -126,6 +126,7 @@ func (m *matcher) follow(s *scratch, j job) bool {
 			}
 			s.marks[bit/64] |= 1 << (bit % 64)
 		}
+
 		inst := &m.program.Inst[pc]
 		switch inst.Op {
 		case syntax.InstAlt, syntax.InstAltMatch:
@@ -134,7 +135,7 @@ func (m *matcher) follow(s *scratch, j job) bool {
 			s.jobs = append(s.jobs, job{^int32(inst.Arg), s.bounds[inst.Arg]})
 			s.bounds[inst.Arg] = int32(at)
 		case syntax.InstEmptyWidth:
-			if syntax.EmptyOp(inst.Arg)&^around(s.text, at) != 0 {
+			if syntax.EmptyOp(inst.Arg)&^assertionsAt(s.text, at) != 0 {
 				return false
 			}
 		case syntax.InstNop:
@@ -159,9 +160,9 @@ func (m *matcher) follow(s *scratch, j job) bool {
 	}
 }
 
-// around returns the empty-width assertions that hold at a position. They only depend on ASCII characters, so
+// assertionsAt returns the empty-width assertions that hold at a position. They only depend on ASCII characters, so
 // there is no need to decode runes.
-func around(text []byte, at int) syntax.EmptyOp {
+func assertionsAt(text []byte, at int) syntax.EmptyOp {
 	before, after := rune(-1), rune(-1)
 	if at > 0 {
 		before = rune(text[at-1])
@@ -179,110 +180,4 @@ func (m *matcher) matchSlowly(s *scratch) bool {
 		s.bounds = append(s.bounds, int32(at))
 	}
 	return bounds != nil
-}
-
-// escape translates an escape sequence. It rejects ones such as \12, which is a back-reference in Java but
-// octal in RE2.
-func (t *translator) escape(rest string) error {
-	switch {
-	case len(rest) < 2:
-		return t.here("the pattern ends with a backslash")
-	case rest[1] >= '1' && rest[1] <= '9':
-		return t.here(`RE2 does not support the back-reference \%c`, rest[1])
-	case rest[1] == 'Q':
-		// Expand the quoted text so that its percent-escapes are decoded.
-		quoted, _, _ := strings.Cut(rest[2:], `\E`)
-		end := min(2+len(quoted)+2, len(rest))
-		decoded, err := decodeText(quoted)
-		if err != nil {
-			return t.here("%w", err)
-		}
-		t.out.WriteString(regexp.QuoteMeta(decoded))
-		t.at += end
-		return nil
-	case len(rest) > 2 && rest[2] == '{' && strings.IndexByte("pPx", rest[1]) >= 0:
-		if end := strings.IndexByte(rest, '}'); end > 0 {
-			t.copy(end + 1)
-			return nil
-		}
-	}
-	_, n := utf8.DecodeRuneInString(rest[1:])
-	t.copy(1 + n)
-	return nil
-}
-
-// class copies a character class. It rejects nesting and intersection, which RE2 would treat as literals.
-func (t *translator) class(rest string) error {
-	first := 1 // the position at which "]" is a literal
-	if strings.HasPrefix(rest, "[^") {
-		first = 2
-	}
-	for i := first; i < len(rest); i++ {
-		switch {
-		case rest[i] == ']' && i > first:
-			t.copy(i + 1)
-			return nil
-		case rest[i] == '[':
-			return t.here(`"[" inside a character class: Java joins the two classes, RE2 does not; write \[ for the character, or one class`)
-		case strings.HasPrefix(rest[i:], "&&"):
-			return t.here(`"&&" inside a character class: Java intersects there, RE2 does not; spell the class out`)
-		case rest[i] == '\\':
-			i++
-			if i < len(rest) && rest[i] >= '1' && rest[i] <= '9' {
-				return t.here(`\%c is not valid inside a character class in Java`, rest[i])
-			}
-		}
-	}
-	return t.here(`"[" is not closed`)
-}
-
-// percent decodes a run of percent-encoded bytes, because paths are matched in decoded form.
-func (t *translator) percent(rest string) error {
-	n := 0
-	for {
-		if _, ok := httpsyntax.Unhex(rest[n:]); !ok {
-			break
-		}
-		n += len("%XX")
-	}
-	if n == 0 {
-		t.copy(1)
-		return nil
-	}
-	decoded, err := decodeText(rest[:n])
-	if err != nil {
-		return t.here("%w", err)
-	}
-	t.out.WriteString(regexp.QuoteMeta(decoded))
-	t.at += n
-	return nil
-}
-
-// decodeText decodes percent-encoding in literal text of a pattern.
-func decodeText(s string) (string, error) {
-	if err := checkDecoded(s); err != nil {
-		return "", err
-	}
-	var b strings.Builder
-	for i := 0; i < len(s); i++ {
-		c, ok := httpsyntax.Unhex(s[i:])
-		switch {
-		case !ok:
-			c = s[i]
-		case c == '/' || c == '\\':
-			return "", errors.New("an encoded slash or backslash never matches, because the gateway rejects such paths")
-		default:
-			i += 2
-		}
-		b.WriteByte(c)
-	}
-	return b.String(), nil
-}
-
-func flagsLen(s string) int {
-	i := 0
-	for i < len(s) && (s[i] >= 'a' && s[i] <= 'z' || s[i] >= 'A' && s[i] <= 'Z') {
-		i++
-	}
-	return i
 }

@@ -49,7 +49,7 @@ var (
 // for concurrent use.
 type Rewrite struct {
 	matcher *matcher
-	form    []piece
+	path    []piece
 	query   []piece // nil if the template has no query
 }
 
@@ -63,11 +63,12 @@ func Compile(uriPattern, rewriteURI string) (*Rewrite, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: uriPattern %.80q: %w", ErrPattern, uriPattern, err)
 	}
-	form, query, err := parseForm(rewriteURI, groups)
+
+	form, query, err := parseTemplate(rewriteURI, groups)
 	if err != nil {
 		return nil, fmt.Errorf("%w: rewriteUri %.80q: %w", ErrForm, rewriteURI, err)
 	}
-	return &Rewrite{matcher: m, form: form, query: query}, nil
+	return &Rewrite{matcher: m, path: form, query: query}, nil
 }
 
 // Check validates a rule, for warnings at import time. The error starts with the code and message that requests
@@ -87,26 +88,30 @@ func Check(uriPattern, rewriteURI string) error {
 func (r *Rewrite) Append(dst, path []byte) (out []byte, matched bool, err error) {
 	s := scratches.Get().(*scratch)
 	defer s.release()
+
 	s.read(path)
 	if !r.matcher.match(s) {
 		return dst, false, nil
 	}
-	out, limit := dst, max(maxResult, 2*len(path))
-	for _, p := range r.form {
+
+	out = dst
+	limit := max(maxResult, 2*len(path))
+	for _, p := range r.path {
 		out = append(out, p.text...)
 		out = append(out, s.group(path, p.group)...)
 		if len(out)-len(dst) > limit {
 			return dst, true, fmt.Errorf("%w: longer than %d bytes", ErrResult, limit)
 		}
 	}
-	switch result := out[len(dst):]; {
-	case len(result) == 0 || result[0] != '/':
+
+	result := out[len(dst):]
+	if len(result) == 0 || result[0] != '/' {
 		return dst, true, fmt.Errorf("%w: the result does not begin with \"/\"", ErrForm)
-	default:
-		if fault := faultOf(result, s.encodedSlashes); fault != "" {
-			return dst, true, fmt.Errorf("%w: %s", ErrResult, fault)
-		}
 	}
+	if fault := faultOf(result, s.encodedSlashes); fault != "" {
+		return dst, true, fmt.Errorf("%w: %s", ErrResult, fault)
+	}
+
 	if r.query != nil {
 		out = append(out, '?')
 	}
@@ -120,6 +125,9 @@ func (r *Rewrite) Append(dst, path []byte) (out []byte, matched bool, err error)
 	return out, true, nil
 }
 
+// asciiDelete is the control character that follows the printable ASCII characters.
+const asciiDelete = 0x7f
+
 // faultOf returns the reason why a path is unsafe to forward, or "". It repeats the checks that are applied to
 // client requests, because joining groups, as in /{a}{b}, can produce a path that no client could have sent.
 // UTF-8 needs no check, since the path and the template are both valid and groups never split a character.
@@ -130,11 +138,12 @@ func faultOf(path []byte, encodedSlashes bool) string {
 	if len(path) > 1 && path[1] == '/' {
 		return `begins with "//", which would name a host`
 	}
+
 	var s httpsyntax.Segment
 	for i := 0; i < len(path); i++ {
 		c := path[i]
 		switch {
-		case c <= ' ' || c >= utf8.RuneSelf-1:
+		case c <= ' ' || c >= asciiDelete:
 			return "has a space, a control or a non-ASCII character"
 		case c == '?' || c == '#':
 			return `has "?" or "#"`
@@ -146,13 +155,15 @@ func faultOf(path []byte, encodedSlashes bool) string {
 			continue
 		case c == '%':
 			var ok bool
-			if c, ok = httpsyntax.Unhex(path[i:]); !ok {
+			c, ok = httpsyntax.Unhex(path[i:])
+			if !ok {
 				return "has invalid percent-encoding"
 			}
 			i += 2
 		}
+
 		switch {
-		case c < ' ' || c == utf8.RuneSelf-1:
+		case c < ' ' || c == asciiDelete:
 			return "has an encoded control character"
 		case c != '/' && c != '\\':
 			s.Add(c)
@@ -164,6 +175,7 @@ func faultOf(path []byte, encodedSlashes bool) string {
 			s = httpsyntax.Segment{}
 		}
 	}
+
 	if s.IsDots() {
 		return "has a dot segment"
 	}
@@ -204,10 +216,13 @@ const encodedSlash = 0x1f
 
 // read decodes a path.
 func (s *scratch) read(path []byte) {
-	s.text, s.offsets, s.encodedSlashes = path, s.offsets[:0], false
+	s.text = path
+	s.offsets = s.offsets[:0]
+	s.encodedSlashes = false
 	if bytes.IndexByte(path, '%') < 0 {
 		return
 	}
+
 	s.decoded = s.decoded[:0]
 	for i := 0; i < len(path); i++ {
 		s.offsets = append(s.offsets, int32(i))
@@ -215,7 +230,8 @@ func (s *scratch) read(path []byte) {
 		if decoded, ok := httpsyntax.Unhex(path[i:]); ok {
 			c = decoded
 			if c == '/' {
-				c, s.encodedSlashes = encodedSlash, true
+				c = encodedSlash
+				s.encodedSlashes = true
 			}
 			i += 2
 		}
@@ -248,6 +264,7 @@ func checkDecoded(text string) error {
 		}
 		decoded = append(decoded, c)
 	}
+
 	if !utf8.Valid(decoded) {
 		return errors.New("percent-encoded bytes are not UTF-8")
 	}
@@ -269,6 +286,7 @@ func checkText(s string) error {
 	case !utf8.ValidString(s):
 		return errors.New("is not UTF-8")
 	}
+
 	for i, r := range s {
 		if isControl(r) {
 			return fmt.Errorf("has the control character %U at byte %d, which cannot occur in a request path", r, i)
@@ -279,7 +297,7 @@ func checkText(s string) error {
 
 // isControl includes the line and paragraph separators, as package httpreq does.
 func isControl(r rune) bool {
-	return r < 0x20 || r >= 0x7f && r < 0xa0 || r == 0x2028 || r == 0x2029
+	return r < 0x20 || (r >= 0x7f && r < 0xa0) || r == 0x2028 || r == 0x2029
 }
 
 // antSegment matches an Ant wildcard segment, which means something else in a regular expression.
@@ -289,29 +307,38 @@ var antSegment = regexp.MustCompile(`/\*{1,2}(/|$)`)
 // applies to more than one path.
 func Hint(uriPattern, rewriteURI string, wide bool) string {
 	if antSegment.MatchString(uriPattern) {
-		return "uriPattern looks like an Ant pattern, but it is a regular expression, in which * repeats the preceding item: write (.*) for ** and {name} for one segment"
+		return "uriPattern looks like an Ant pattern, but it is a regular expression, " +
+			"in which * repeats the preceding item: write (.*) for ** and {name} for one segment"
 	}
+
 	expr, _, err := translate(uriPattern)
 	if err != nil {
-		if strings.Contains(uriPattern, "(?=") || strings.Contains(uriPattern, "(?!") || strings.Contains(uriPattern, "(?<=") || strings.Contains(uriPattern, "(?<!") {
-			return "uriPattern has a look-ahead or look-behind, which is not supported: give the paths separate routes, each with its own rewrite"
+		looksAhead := strings.Contains(uriPattern, "(?=") || strings.Contains(uriPattern, "(?!")
+		looksBehind := strings.Contains(uriPattern, "(?<=") || strings.Contains(uriPattern, "(?<!")
+		if looksAhead || looksBehind {
+			return "uriPattern has a look-ahead or look-behind, which is not supported: " +
+				"give the paths separate routes, each with its own rewrite"
 		}
 		return ""
 	}
+
 	re, err := regexp.Compile(expr)
 	if err != nil {
 		return ""
 	}
-	anchored := strings.TrimSuffix(strings.TrimPrefix(expr, "^"), "$")
-	if bare, err := regexp.Compile(anchored); err == nil {
+	unanchored := strings.TrimSuffix(strings.TrimPrefix(expr, "^"), "$")
+	if bare, err := regexp.Compile(unanchored); err == nil {
 		re = bare
 	}
+
 	prefix, whole := re.LiteralPrefix()
 	switch {
 	case prefix != "" && prefix[0] != '/':
-		return fmt.Sprintf("uriPattern must match the whole path, including the leading slash, but it begins with %.40q and never matches; write /%.40s, or start it with .*", prefix, prefix)
+		return fmt.Sprintf("uriPattern must match the whole path, including the leading slash, "+
+			"but it begins with %.40q and never matches; write /%.40s, or start it with .*", prefix, prefix)
 	case whole && wide && prefix != "":
-		return fmt.Sprintf("uriPattern must match the whole path, so it matches only %.80s and nothing below it; to match a prefix, write %.80s(.*) and use %%1 in rewriteUri", prefix, prefix)
+		return fmt.Sprintf("uriPattern must match the whole path, so it matches only %.80s and nothing below it; "+
+			"to match a prefix, write %.80s(.*) and use %%1 in rewriteUri", prefix, prefix)
 	}
 	return ""
 }

@@ -180,7 +180,7 @@ func FuzzMatcher(f *testing.F) {
 		f.Add(expr, []byte("aab한\xff"))
 	}
 	f.Fuzz(func(t *testing.T, expr string, text []byte) {
-		if len(expr) > MaxBytes || len(text) > 2000 || wellFormed(expr) != nil {
+		if len(expr) > MaxBytes || len(text) > 2000 || checkSyntax(expr) != nil {
 			return
 		}
 		if m, err := newMatcher(expr); err == nil {
