@@ -43,15 +43,19 @@ func compileAll(schemas []string) (c *compiler, faults []config.SchemaFault) {
 	c.library.AssertFormat()
 	c.library.UseLoader(noLoader{})
 	c.library.UseRegexpEngine(func(s string) (jsonschema.Regexp, error) { return newPattern(s) })
+
 	first := make(map[string]int, len(schemas)) // deduplicates schemas, since most parameters share a few
 	for i, text := range schemas {
 		if at, ok := first[text]; ok {
 			c.validators[i] = c.validators[at]
 			continue
 		}
-		first[text], c.validators[i] = i, new(validator)
+		first[text] = i
+		c.validators[i] = new(validator)
 	}
-	found, skipped := map[int][]config.SchemaFault{}, []config.SchemaFault(nil)
+
+	found := map[int][]config.SchemaFault{}
+	var skipped []config.SchemaFault
 	for i, text := range schemas {
 		if first[text] == i {
 			c.skipped = nil
@@ -68,8 +72,9 @@ func compileAll(schemas []string) (c *compiler, faults []config.SchemaFault) {
 		}
 	}
 	c.skipped = skipped
+
 	if skipped != nil {
-		settle(c.validators)
+		relaxSkipped(c.validators)
 	}
 	if faults == nil {
 		markCycles(c.validators)
@@ -83,19 +88,21 @@ type noLoader struct{}
 func (noLoader) Load(url string) (any, error) { return nil, errors.New("nothing is loaded") }
 
 func (c *compiler) compile(i int, schema string) []config.SchemaFault {
-	from, err := jsonschema.UnmarshalJSON(strings.NewReader(schema))
+	document, err := jsonschema.UnmarshalJSON(strings.NewReader(schema))
 	if err != nil {
 		return []config.SchemaFault{{Message: err.Error()}}
 	}
-	hideReferences(from)
+	hideReferences(document)
+
 	url := "tollgate:" + strconv.Itoa(i)
-	if err := c.library.AddResource(url, from); err != nil {
+	if err := c.library.AddResource(url, document); err != nil {
 		return []config.SchemaFault{{Message: err.Error()}}
 	}
 	s, err := c.library.Compile(url)
 	if err != nil {
 		return faultsOf(err)
 	}
+
 	c.fill(c.validators[i], s)
 	return nil
 }
@@ -108,12 +115,12 @@ func hideReferences(v any) {
 			delete(v, "$ref")
 			v["$comment"] = ref
 		}
-		for _, in := range v {
-			hideReferences(in)
+		for _, child := range v {
+			hideReferences(child)
 		}
 	case []any:
-		for _, in := range v {
-			hideReferences(in)
+		for _, child := range v {
+			hideReferences(child)
 		}
 	}
 }
@@ -122,19 +129,21 @@ const refPrefix = "#/$defs/"
 
 // validator converts a compiled schema. It returns nil if everything matches.
 func (c *compiler) validator(s *jsonschema.Schema) *validator {
-	if s == nil || s.Bool != nil && *s.Bool {
+	acceptsAll := s == nil || (s.Bool != nil && *s.Bool)
+	if acceptsAll {
 		return nil
 	}
+
 	r := new(validator)
 	c.fill(r, s)
-	if r.bare && len(r.all) == 1 {
-		return r.all[0]
+	if r.bare && len(r.allOf) == 1 {
+		return r.allOf[0]
 	}
 	return r
 }
 
 // anything is a validator that accepts every value. It is used for keywords whose mere presence matters.
-var anything = &validator{types: every, accepted: every}
+var anything = &validator{types: allKinds, accepted: allKinds}
 
 // present is like the validator method, but returns nil only if there is no schema.
 func (c *compiler) present(s *jsonschema.Schema) *validator {
@@ -152,11 +161,12 @@ func (c *compiler) list(from []*jsonschema.Schema) (list []*validator) {
 }
 
 func (c *compiler) fill(r *validator, s *jsonschema.Schema) {
-	r.types = every
+	r.types = allKinds
 	if s.Bool != nil {
 		r.never = !*s.Bool
 		return
 	}
+
 	r.bare = true
 	if s.Types != nil {
 		r.types, r.whole = kindsOf(s.Types)
@@ -166,22 +176,35 @@ func (c *compiler) fill(r *validator, s *jsonschema.Schema) {
 	}
 	if s.Const != nil {
 		if r.allowed != nil {
-			r.all = append(r.all, &validator{types: every, allowed: r.allowed})
+			r.allOf = append(r.allOf, &validator{types: allKinds, allowed: r.allowed})
 		}
 		r.allowed = valuesOf([]any{*s.Const})
 	}
-	r.all = append(r.all, c.list(s.AllOf)...)
-	r.any, r.one = c.list(s.AnyOf), c.list(s.OneOf)
-	r.not, r.when, r.then, r.without = c.validator(s.Not), c.present(s.If), c.validator(s.Then), c.validator(s.Else)
+
+	r.allOf = append(r.allOf, c.list(s.AllOf)...)
+	r.anyOf = c.list(s.AnyOf)
+	r.oneOf = c.list(s.OneOf)
+	r.not = c.validator(s.Not)
+	r.ifSchema = c.present(s.If)
+	r.thenSchema = c.validator(s.Then)
+	r.elseSchema = c.validator(s.Else)
 	if s.Not != nil && r.not == nil {
 		r.never = true
 	}
-	r.objects, r.arrays, r.texts, r.numbers = c.objects(s), c.arrays(s), c.texts(s), numbersOf(s)
-	r.bare = !r.never && r.types == every && r.allowed == nil && r.all == nil && r.any == nil && r.one == nil && r.not == nil && r.when == nil &&
-		r.objects == nil && r.arrays == nil && r.texts == nil && r.numbers == nil
+
+	r.objects = c.objects(s)
+	r.arrays = c.arrays(s)
+	r.texts = c.texts(s)
+	r.numbers = numbersOf(s)
+
+	restrictsValue := r.never || r.types != allKinds || r.allowed != nil
+	hasSubschemas := r.allOf != nil || r.anyOf != nil || r.oneOf != nil || r.not != nil || r.ifSchema != nil
+	hasRules := r.objects != nil || r.arrays != nil || r.texts != nil || r.numbers != nil
+	r.bare = !restrictsValue && !hasSubschemas && !hasRules
+
 	if number, ok := strings.CutPrefix(s.Comment, refPrefix); ok {
 		if i, err := strconv.Atoi(number); err == nil && i < len(c.validators) {
-			r.all = append(r.all, c.validators[i])
+			r.allOf = append(r.allOf, c.validators[i])
 		}
 	}
 }
@@ -195,9 +218,11 @@ func kindsOf(types *jsonschema.Types) (kinds kind, whole bool) {
 		case "boolean":
 			kinds |= boolean
 		case "number":
-			kinds, isNumber = kinds|number, true
+			kinds = kinds | number
+			isNumber = true
 		case "integer":
-			kinds, whole = kinds|number, true
+			kinds = kinds | number
+			whole = true
 		case "string":
 			kinds |= text
 		case "array":
@@ -210,8 +235,8 @@ func kindsOf(types *jsonschema.Types) (kinds kind, whole bool) {
 }
 
 // valuesOf builds the set for an enum or const.
-func valuesOf(list []any) *values {
-	all := &values{texts: map[string]bool{}}
+func valuesOf(list []any) *valueSet {
+	set := &valueSet{texts: map[string]bool{}}
 	var names []string
 	for _, v := range list {
 		var b bytes.Buffer
@@ -222,17 +247,18 @@ func valuesOf(list []any) *values {
 		}
 		var t tree
 		if t.read(b.Bytes()) == nil {
-			all.texts[string(t.appendCanonical(nil, 0))] = true
-			all.kinds |= t.values[0].kind
+			set.texts[string(t.appendCanonical(nil, 0))] = true
+			set.kinds |= t.values[0].kind
 			names = append(names, strings.TrimSpace(b.String()))
 		}
 	}
-	const few = 5
-	if len(names) > few {
-		names = append(names[:few], fmt.Sprintf("one of %d others", len(names)-few))
+
+	const maxShown = 5
+	if len(names) > maxShown {
+		names = append(names[:maxShown], fmt.Sprintf("one of %d others", len(names)-maxShown))
 	}
-	all.shown = strings.Join(names, " or ")
-	return all
+	set.shown = strings.Join(names, " or ")
+	return set
 }
 
 func intOr(n *int, otherwise int) int {
@@ -243,26 +269,37 @@ func intOr(n *int, otherwise int) int {
 }
 
 func (c *compiler) objects(s *jsonschema.Schema) *objects {
-	if len(s.Properties) == 0 && len(s.Required) == 0 && s.PatternProperties == nil && s.AdditionalProperties == nil && s.PropertyNames == nil &&
-		s.MinProperties == nil && s.MaxProperties == nil && s.DependentRequired == nil && s.DependentSchemas == nil && s.UnevaluatedProperties == nil {
+	describesFields := len(s.Properties) > 0 || s.PatternProperties != nil || s.AdditionalProperties != nil ||
+		s.UnevaluatedProperties != nil || s.PropertyNames != nil
+	limitsFields := len(s.Required) > 0 || s.MinProperties != nil || s.MaxProperties != nil
+	hasDependents := s.DependentRequired != nil || s.DependentSchemas != nil
+	if !describesFields && !limitsFields && !hasDependents {
 		return nil
 	}
+
 	o := &objects{
-		properties: map[string]property{}, required: s.Required, unevaluated: c.present(s.UnevaluatedProperties), names: c.validator(s.PropertyNames),
-		fewest: intOr(s.MinProperties, 0), most: intOr(s.MaxProperties, -1), dependents: s.DependentRequired,
+		properties:    map[string]property{},
+		required:      s.Required,
+		unevaluated:   c.present(s.UnevaluatedProperties),
+		names:         c.validator(s.PropertyNames),
+		minProperties: intOr(s.MinProperties, 0),
+		maxProperties: intOr(s.MaxProperties, -1),
+		dependents:    s.DependentRequired,
 	}
-	for name, of := range s.Properties {
-		o.properties[name] = property{validator: c.validator(of), known: true}
+
+	for name, schema := range s.Properties {
+		o.properties[name] = property{validator: c.validator(schema), known: true}
 	}
 	for i, name := range s.Required {
-		if i < 64 {
+		if i < requiredBits {
 			p := o.properties[name]
 			p.required |= 1 << i
 			o.properties[name] = p
 		}
 	}
-	for expression, of := range s.PatternProperties {
-		p := patternValidator{expression.(*pattern), c.validator(of)}
+
+	for expression, schema := range s.PatternProperties {
+		p := patternValidator{expression.(*pattern), c.validator(schema)}
 		if p.skipped { // any name may match
 			c.skip(s.Location, "patternProperties", p.text)
 			p.validator = nil
@@ -270,31 +307,42 @@ func (c *compiler) objects(s *jsonschema.Schema) *objects {
 		o.patterns = append(o.patterns, p)
 	}
 	slices.SortFunc(o.patterns, func(a, b patternValidator) int { return strings.Compare(a.String(), b.String()) })
-	switch of := s.AdditionalProperties.(type) {
+
+	switch schema := s.AdditionalProperties.(type) {
 	case bool:
 		o.additional = anything
-		if !of {
+		if !schema {
 			o.additional = &validator{never: true}
 		}
 	case *jsonschema.Schema:
-		o.additional = c.present(of)
+		o.additional = c.present(schema)
 	}
-	for name, of := range s.DependentSchemas {
+
+	for name, schema := range s.DependentSchemas {
 		if o.dependentValidators == nil {
 			o.dependentValidators = map[string]*validator{}
 		}
-		o.dependentValidators[name] = c.validator(of)
+		o.dependentValidators[name] = c.validator(schema)
 	}
 	return o
 }
 
 func (c *compiler) arrays(s *jsonschema.Schema) *arrays {
 	a := &arrays{
-		prefix: c.list(s.PrefixItems), items: c.present(s.Items2020), unevaluatedItems: c.present(s.UnevaluatedItems),
-		shortest: intOr(s.MinItems, 0), longest: intOr(s.MaxItems, -1), unique: s.UniqueItems,
-		contains: c.present(s.Contains), least: intOr(s.MinContains, 1), atMost: intOr(s.MaxContains, -1),
+		prefix:           c.list(s.PrefixItems),
+		items:            c.present(s.Items2020),
+		unevaluatedItems: c.present(s.UnevaluatedItems),
+		minItems:         intOr(s.MinItems, 0),
+		maxItems:         intOr(s.MaxItems, -1),
+		unique:           s.UniqueItems,
+		contains:         c.present(s.Contains),
+		minContains:      intOr(s.MinContains, 1),
+		maxContains:      intOr(s.MaxContains, -1),
 	}
-	if a.prefix == nil && a.items == nil && a.unevaluatedItems == nil && a.shortest == 0 && a.longest < 0 && !a.unique && a.contains == nil {
+
+	describesItems := a.prefix != nil || a.items != nil || a.unevaluatedItems != nil || a.contains != nil
+	limitsLength := a.minItems != 0 || a.maxItems >= 0
+	if !describesItems && !limitsLength && !a.unique {
 		return nil
 	}
 	return a
@@ -315,10 +363,17 @@ func (c *compiler) texts(s *jsonschema.Schema) *texts {
 }
 
 func numbersOf(s *jsonschema.Schema) *numbers {
-	if s.Minimum == nil && s.Maximum == nil && s.ExclusiveMinimum == nil && s.ExclusiveMaximum == nil && s.MultipleOf == nil {
+	hasRange := s.Minimum != nil || s.Maximum != nil || s.ExclusiveMinimum != nil || s.ExclusiveMaximum != nil
+	if !hasRange && s.MultipleOf == nil {
 		return nil
 	}
-	return &numbers{newBound(s.Minimum), newBound(s.Maximum), newBound(s.ExclusiveMinimum), newBound(s.ExclusiveMaximum), newBound(s.MultipleOf)}
+	return &numbers{
+		min:          newBound(s.Minimum),
+		max:          newBound(s.Maximum),
+		exclusiveMin: newBound(s.ExclusiveMinimum),
+		exclusiveMax: newBound(s.ExclusiveMaximum),
+		multipleOf:   newBound(s.MultipleOf),
+	}
 }
 
 // markCycles marks validators that refer back to themselves while checking the same value. This happens, for
@@ -354,12 +409,15 @@ func (m *marker) visit(r *validator) {
 		}
 		return
 	}
-	m.state[r], r.accepted = visiting, every
-	for _, list := range [...][]*validator{r.all, r.any, r.one, {r.not, r.when, r.then, r.without}} {
+
+	m.state[r] = visiting
+	r.accepted = allKinds
+	for _, list := range [...][]*validator{r.allOf, r.anyOf, r.oneOf, {r.not, r.ifSchema, r.thenSchema, r.elseSchema}} {
 		for _, other := range list {
 			m.visit(other)
 		}
 	}
+
 	if o := r.objects; o != nil {
 		for _, other := range o.dependentValidators {
 			m.visit(other)
@@ -375,7 +433,9 @@ func (m *marker) visit(r *validator) {
 	if a := r.arrays; a != nil {
 		m.next = append(append(m.next, a.prefix...), a.items, a.unevaluatedItems, a.contains)
 	}
-	m.state[r], r.accepted = visited, acceptedBy(r)
+
+	m.state[r] = visited
+	r.accepted = acceptedBy(r)
 }
 
 // acceptedBy computes validator.accepted. Cyclic references are assumed to accept everything.
@@ -384,14 +444,14 @@ func acceptedBy(r *validator) kind {
 	if r.allowed != nil {
 		kinds &= r.allowed.kinds
 	}
-	for _, other := range r.all {
+	for _, other := range r.allOf {
 		kinds &= other.accepts()
 	}
-	if r.any != nil {
-		kinds &= kindsOfAny(r.any)
+	if r.anyOf != nil {
+		kinds &= kindsOfAny(r.anyOf)
 	}
-	if r.one != nil {
-		kinds &= kindsOfAny(r.one)
+	if r.oneOf != nil {
+		kinds &= kindsOfAny(r.oneOf)
 	}
 	return kinds
 }
@@ -404,12 +464,18 @@ var everything = regexp.MustCompile("")
 
 // isSkipped reports whether a parse error may come from valid syntax that Go doesn't support.
 func isSkipped(err error) bool {
-	var wrong *syntax.Error
-	if !errors.As(err, &wrong) {
+	var syntaxErr *syntax.Error
+	if !errors.As(err, &syntaxErr) {
 		return false
 	}
-	return wrong.Code == syntax.ErrInvalidPerlOp || wrong.Code == syntax.ErrInvalidEscape ||
-		wrong.Code == syntax.ErrInvalidCharRange && strings.HasPrefix(strings.ToLower(wrong.Expr), `\p`)
+
+	switch syntaxErr.Code {
+	case syntax.ErrInvalidPerlOp, syntax.ErrInvalidEscape:
+		return true
+	case syntax.ErrInvalidCharRange:
+		return strings.HasPrefix(strings.ToLower(syntaxErr.Expr), `\p`)
+	}
+	return false
 }
 
 // skip records a skipped pattern. location is the URL of its schema.
@@ -418,70 +484,89 @@ func (c *compiler) skip(location, keyword, expression string) {
 	if plain, err := url.PathUnescape(fragment); err == nil {
 		fragment = plain
 	}
+
 	var pointer []string
 	for _, step := range strings.Split(fragment, "/")[1:] {
 		pointer = append(pointer, strings.NewReplacer("~1", "/", "~0", "~").Replace(step))
 	}
-	c.skipped = append(c.skipped, config.SchemaFault{Pointer: append(pointer, keyword), Skipped: true,
-		Message: "the pattern " + expression + " is not checked: it uses a look-ahead or another feature that RE2 does not support"})
+
+	c.skipped = append(c.skipped, config.SchemaFault{
+		Pointer: append(pointer, keyword),
+		Skipped: true,
+		Message: "the pattern " + expression + " is not checked: " +
+			"it uses a look-ahead or another feature that RE2 does not support",
+	})
 }
 
-// settle relaxes the keywords that depend on a skipped pattern. A skipped pattern matches everything, so
-// keywords such as "not" and "oneOf" would otherwise reject valid values.
-func settle(validators []*validator) {
+// affectedBySkipped returns the validators that depend on a skipped pattern, directly or through others.
+func affectedBySkipped(validators []*validator) map[*validator]bool {
 	users := map[*validator][]*validator{} // reverse references
-	var open []*validator                  // validators that depend on a skipped pattern
-	next, seen := append([]*validator(nil), validators...), map[*validator]bool{}
+	var pending []*validator               // validators that depend on a skipped pattern
+	next := append([]*validator(nil), validators...)
+	seen := map[*validator]bool{}
 	for len(next) > 0 {
 		r := next[len(next)-1]
 		next = next[:len(next)-1]
 		if r == nil || seen[r] {
 			continue
 		}
+
 		seen[r] = true
 		if r.texts != nil && r.texts.pattern != nil && r.texts.pattern.skipped {
-			open = append(open, r)
+			pending = append(pending, r)
 		}
-		for _, other := range r.others() {
+		for _, other := range r.references() {
 			if other != nil {
 				users[other] = append(users[other], r)
 				next = append(next, other)
 			}
 		}
 	}
-	unsure := map[*validator]bool{}
-	for len(open) > 0 {
-		r := open[len(open)-1]
-		open = open[:len(open)-1]
-		if !unsure[r] {
-			unsure[r] = true
-			open = append(open, users[r]...)
+
+	affected := map[*validator]bool{}
+	for len(pending) > 0 {
+		r := pending[len(pending)-1]
+		pending = pending[:len(pending)-1]
+		if !affected[r] {
+			affected[r] = true
+			pending = append(pending, users[r]...)
 		}
 	}
-	for r := range unsure {
-		if unsure[r.not] {
+	return affected
+}
+
+// relaxSkipped relaxes the keywords that depend on a skipped pattern. A skipped pattern matches everything, so
+// keywords such as "not" and "oneOf" would otherwise reject valid values.
+func relaxSkipped(validators []*validator) {
+	affected := affectedBySkipped(validators)
+	for r := range affected {
+		if affected[r.not] {
 			r.not = nil
 		}
-		if unsure[r.when] {
-			r.when, r.then, r.without = nil, nil, nil
+		if affected[r.ifSchema] {
+			r.ifSchema = nil
+			r.thenSchema = nil
+			r.elseSchema = nil
 		}
-		for _, one := range r.one {
-			if unsure[one] {
-				r.all, r.one = append(r.all, &validator{types: every, any: r.one}), nil
+		for _, alternative := range r.oneOf {
+			if affected[alternative] {
+				r.allOf = append(r.allOf, &validator{types: allKinds, anyOf: r.oneOf})
+				r.oneOf = nil
 				break
 			}
 		}
-		if r.arrays != nil && unsure[r.contains] {
-			r.atMost = -1
+		if r.arrays != nil && affected[r.contains] {
+			r.maxContains = -1
 		}
 	}
 }
 
-// others returns the validators that r refers to.
-func (r *validator) others() (list []*validator) {
-	for _, some := range [...][]*validator{r.all, r.any, r.one, {r.not, r.when, r.then, r.without}} {
+// references returns the validators that r refers to.
+func (r *validator) references() (list []*validator) {
+	for _, some := range [...][]*validator{r.allOf, r.anyOf, r.oneOf, {r.not, r.ifSchema, r.thenSchema, r.elseSchema}} {
 		list = append(list, some...)
 	}
+
 	if o := r.objects; o != nil {
 		for _, other := range o.dependentValidators {
 			list = append(list, other)

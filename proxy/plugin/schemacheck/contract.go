@@ -24,8 +24,8 @@ import (
 type Set struct{ validators []*validator }
 
 // NewSet compiles an API's schemas.
-func NewSet(d *config.API) (*Set, error) {
-	validators, faults := compile(d.Schemas)
+func NewSet(api *config.API) (*Set, error) {
+	validators, faults := compile(api.Schemas)
 	if faults != nil {
 		return nil, fmt.Errorf("schema %d: %s", faults[0].Schema, faults[0].Message)
 	}
@@ -68,40 +68,45 @@ type parameter struct {
 
 // Endpoint compiles an endpoint's contract. pattern is its path in the form that the router matches.
 func (s *Set) Endpoint(e *config.Endpoint, pattern string) (*Endpoint, error) {
-	of := &Endpoint{}
+	endpoint := &Endpoint{}
 	segments := strings.Split(pattern, "/")
 	for _, p := range e.Contract.Parameters {
-		one := parameter{Parameter: p, name: []byte(p.Name), validator: s.validator(p.Schema)}
-		one.kinds = one.accepts()
-		if isForm := p.In == config.InQuery && p.Style == config.StyleForm || p.Style == config.StyleCookie; isForm && p.Explode && one.kinds&^null == object {
-			one.isSpread, one.fields = true, one.validator.fieldNames()
+		param := parameter{Parameter: p, name: []byte(p.Name), validator: s.validator(p.Schema)}
+		param.kinds = param.accepts()
+		isForm := (p.In == config.InQuery && p.Style == config.StyleForm) || p.Style == config.StyleCookie
+		if isForm && p.Explode && param.kinds&^null == object {
+			param.isSpread = true
+			param.fields = param.validator.fieldNames()
 		}
+
 		switch p.In {
 		case config.InQuery:
-			of.inQuery = true
+			endpoint.inQuery = true
 		case config.InPath:
 			if !strings.Contains(pattern, "{"+p.Name+"}") && !strings.Contains(pattern, "{"+p.Name+":") {
 				continue // not in the path, so it cannot be sent
 			}
-			if i := slices.Index(segments, "{"+p.Name+"}"); i > 0 && !strings.Contains(pattern, "**") && !strings.Contains(pattern, "//") {
-				one.segment = i
-			} else if of.pattern == nil {
+			hasFixedPositions := !strings.Contains(pattern, "**") && !strings.Contains(pattern, "//")
+			if i := slices.Index(segments, "{"+p.Name+"}"); i > 0 && hasFixedPositions {
+				param.segment = i
+			} else if endpoint.pattern == nil {
 				compiled, err := route.Compile(pattern)
 				if err != nil {
 					return nil, err
 				}
-				of.pattern = compiled
+				endpoint.pattern = compiled
 			}
 		}
-		of.parameters = append(of.parameters, one)
+		endpoint.parameters = append(endpoint.parameters, param)
 	}
+
 	if q := e.Contract.Query; q != nil {
-		of.query = s.body(q)
+		endpoint.query = s.body(q)
 	}
 	if b := e.Contract.Body; b != nil {
-		of.body = s.body(b)
+		endpoint.body = s.body(b)
 	}
-	return of, nil
+	return endpoint, nil
 }
 
 // bodyValidator describes the acceptable request bodies.
@@ -118,16 +123,17 @@ type Content struct {
 	forms map[string]config.Form
 }
 
-func (s *Set) body(from *config.BodyContract) *bodyValidator {
-	b := &bodyValidator{required: from.Required}
+func (s *Set) body(contract *config.BodyContract) *bodyValidator {
+	b := &bodyValidator{required: contract.Required}
 	var types []string
-	for _, one := range from.Content {
-		b.content = append(b.content, &Content{one.Type, s.validator(one.Schema), one.Forms})
-		types = append(types, one.Type)
+	for _, content := range contract.Content {
+		b.content = append(b.content, &Content{content.Type, s.validator(content.Schema), content.Forms})
+		types = append(types, content.Type)
 	}
-	const few = 5
-	if len(types) > few {
-		types = append(types[:few], "others")
+
+	const maxShown = 5
+	if len(types) > maxShown {
+		types = append(types[:maxShown], "others")
 	}
 	b.types = strings.Join(types, " or ")
 	return b
@@ -146,15 +152,17 @@ func (e *Endpoint) TakesBody() bool { return e.body != nil }
 
 // Of returns the validator for a media type, or nil if such bodies are not checked. It returns a violation if
 // the endpoint doesn't accept the type.
-func (e *Endpoint) Of(mediaType []byte) (how *Content, violation string) {
+func (e *Endpoint) Of(mediaType []byte) (content *Content, violation string) {
 	if e.body == nil || len(e.body.content) == 0 {
 		return nil, ""
 	}
+
 	given := strings.ToLower(string(mediaType))
 	best := -1
-	for _, one := range e.body.content {
-		if n := one.fits(given); n > best {
-			how, best = one, n
+	for _, candidate := range e.body.content {
+		if n := candidate.specificity(given); n > best {
+			content = candidate
+			best = n
 		}
 	}
 	if best < 0 {
@@ -163,26 +171,30 @@ func (e *Endpoint) Of(mediaType []byte) (how *Content, violation string) {
 		}
 		return nil, "the header Content-Type must be " + e.body.types
 	}
-	if how.validator == nil || !config.IsJSON(given) && given != config.FormType {
+
+	checkable := content.validator != nil && (config.IsJSON(given) || given == config.FormType)
+	if !checkable {
 		return nil, ""
 	}
-	if how.mediaType != given { // matched a wildcard
-		how = &Content{given, how.validator, how.forms}
+	if content.mediaType != given { // matched a wildcard
+		content = &Content{given, content.validator, content.forms}
 	}
-	return how, ""
+	return content, ""
 }
 
-// fits returns how specifically c matches a media type, or -1 if it doesn't.
-func (c *Content) fits(mediaType string) int {
+// specificity returns how specifically c matches a media type, or -1 if it doesn't.
+func (c *Content) specificity(mediaType string) int {
 	if c.mediaType == mediaType {
 		return len(mediaType) + 1
 	}
+
 	before, after, ok := strings.Cut(c.mediaType, "*")
 	switch {
 	case !ok:
 	case before == "": // */*
 		return 0
-	case len(mediaType) > len(before)+len(after) && strings.HasPrefix(mediaType, before) && strings.HasSuffix(mediaType, after): // text/* or application/*+json
+	case len(mediaType) <= len(before)+len(after): // nothing is left for the wildcard
+	case strings.HasPrefix(mediaType, before) && strings.HasSuffix(mediaType, after): // text/* or application/*+json
 		return len(before) + len(after)
 	}
 	return -1
@@ -192,13 +204,14 @@ func (c *Content) fits(mediaType string) int {
 func (c *Content) Check(body []byte) (violation string) {
 	k := checks.Get().(*check)
 	defer k.release()
+
 	if c.mediaType == config.FormType {
-		return k.form("$", c, body)
+		return k.validateForm("$", c, body)
 	}
 	if err := k.read(body); err != nil {
 		return "the body " + err.Error()
 	}
-	if k.root(c.validator) {
+	if k.validateRoot(c.validator) {
 		return ""
 	}
 	return k.message("$")
@@ -222,15 +235,17 @@ func (f *field) add(rest, value []byte, depth int) {
 		f.values = append(f.values, value)
 		return
 	}
-	if next := f.in(inner[1:]); len(after) > 0 && after[0] == '[' {
+
+	next := f.subfield(inner[1:])
+	if len(after) > 0 && after[0] == '[' {
 		next.add(after, value, depth+1)
 	} else {
 		next.values = append(next.values, value)
 	}
 }
 
-// in returns the named subfield, creating it if necessary.
-func (f *field) in(name []byte) *field {
+// subfield returns the named subfield, creating it if necessary.
+func (f *field) subfield(name []byte) *field {
 	next := f.byName[string(name)]
 	if next == nil {
 		next = &field{name: name}
@@ -243,70 +258,78 @@ func (f *field) in(name []byte) *field {
 	return next
 }
 
-// form validates a form as an object. name is the object's name in error messages.
-func (c *check) form(name string, how *Content, body []byte) string {
+// validateForm validates a form as an object. name is the object's name in error messages.
+func (c *check) validateForm(name string, content *Content, body []byte) string {
 	c.readPairs(body)
-	var all field
+	var root field
 	for i := range c.pairs {
-		one := &c.pairs[i]
-		key, rest := one.name, []byte(nil)
-		if at := bytes.IndexByte(key, '['); at > 0 && how.validator.part(string(key)) == nil {
+		pair := &c.pairs[i]
+		key := pair.name
+		var rest []byte
+		if at := bytes.IndexByte(key, '['); at > 0 && content.validator.forField(string(key)) == nil {
 			key, rest = key[:at], key[at:]
 		}
-		if f := all.in(key); rest != nil {
-			f.add(rest, one.value, 0)
+		f := root.subfield(key)
+		if rest != nil {
+			f.add(rest, pair.value, 0)
 		} else {
-			f.values = append(f.values, one.value)
+			f.values = append(f.values, pair.value)
 		}
 	}
-	first := ""
+
+	firstViolation := ""
 	for _, asText := range [...]bool{false, true} {
 		c.start()
-		c.field(&all, how.validator, asText, how.forms)
-		if c.root(how.validator) {
+		c.addField(&root, content.validator, asText, content.forms)
+		if c.validateRoot(content.validator) {
 			return ""
 		}
-		if first == "" {
-			first = c.message(name)
+		if firstViolation == "" {
+			firstViolation = c.message(name)
 		}
 	}
-	return first
+	return firstViolation
 }
 
-// field adds a form field to the tree.
-func (c *check) field(f *field, r *validator, asText bool, forms map[string]config.Form) {
+// addField adds a form field to the tree.
+func (c *check) addField(f *field, r *validator, asText bool, forms map[string]config.Form) {
 	kinds := r.accepts()
+	wantsArray := kinds != allKinds && kinds&array != 0
+
 	switch {
-	case f.fields != nil && kinds != every && kinds&array != 0 && kinds&object == 0:
+	case f.fields != nil && wantsArray && kinds&object == 0:
 		end := c.open(array, f.name)
 		n := len(f.fields)
 		for _, item := range f.fields { // a[0], a[1] or a[]
 			if item.fields != nil {
-				c.field(item, r.item(), asText, nil)
+				c.addField(item, r.forItems(), asText, nil)
 				continue
 			}
 			for _, v := range item.values {
-				c.one(r.item().accepts(), asText, nil, v)
+				c.addValue(r.forItems().accepts(), asText, nil, v)
 			}
 			n += len(item.values) - 1
 		}
 		end(n)
+
 	case f.fields != nil || f.name == nil:
 		end := c.open(object, f.name)
 		for _, field := range f.fields {
-			c.field(field, r.part(string(field.name)), asText, forms)
+			c.addField(field, r.forField(string(field.name)), asText, forms)
 		}
 		end(len(f.fields))
-	case kinds != every && kinds&array != 0 && (kinds&^array == 0 || len(f.values) > 1 || !isOne(kinds, f.values[0])):
+
+	case wantsArray && (kinds&^array == 0 || len(f.values) > 1 || !isSingleValue(kinds, f.values[0])):
 		values := f.values
-		if how, ok := forms[string(f.name)]; ok && !how.Explode && len(values) == 1 {
-			values = parts(values[0], delimiter(how))
+		if form, ok := forms[string(f.name)]; ok && !form.Explode && len(values) == 1 {
+			values = splitTrimmed(values[0], delimiter(form))
 		}
-		c.listOf(r.item(), asText, f.name, values)
+		c.addNamedList(r.forItems(), asText, f.name, values)
+
 	default:
 		// The backend may use any of a repeated field's values, so check them all.
 		for _, v := range f.values {
-			c.one(kinds, asText, f.name, v)
+			c.addValue(kinds, asText, f.name, v)
 		}
 	}
 }
@@ -314,23 +337,28 @@ func (c *check) field(f *field, r *validator, asText bool, forms map[string]conf
 // faultsOf locates the errors in an invalid schema.
 func faultsOf(err error) (faults []config.SchemaFault) {
 	var invalid *jsonschema.SchemaValidationError
-	var wrong *jsonschema.ValidationError
-	if !errors.As(err, &invalid) || !errors.As(invalid.Err, &wrong) {
+	var root *jsonschema.ValidationError
+	if !errors.As(err, &invalid) || !errors.As(invalid.Err, &root) {
 		return []config.SchemaFault{{Message: err.Error()}}
 	}
+
 	var add func(*jsonschema.ValidationError)
 	add = func(e *jsonschema.ValidationError) {
 		for _, cause := range e.Causes {
 			add(cause)
 		}
+
 		at := e.InstanceLocation
-		if len(e.Causes) > 0 || slices.ContainsFunc(faults, func(f config.SchemaFault) bool { return isWithin(f.Pointer, at) }) {
+		isAsSpecific := func(f config.SchemaFault) bool { return isWithin(f.Pointer, at) }
+		if len(e.Causes) > 0 || slices.ContainsFunc(faults, isAsSpecific) {
 			return
 		}
-		faults = slices.DeleteFunc(faults, func(f config.SchemaFault) bool { return isWithin(at, f.Pointer) }) // keep the more specific error
+
+		// Keep the more specific error.
+		faults = slices.DeleteFunc(faults, func(f config.SchemaFault) bool { return isWithin(at, f.Pointer) })
 		faults = append(faults, config.SchemaFault{Pointer: at, Message: "is not valid here in a schema: " + reasonOf(e)})
 	}
-	add(wrong)
+	add(root)
 	return faults
 }
 
@@ -371,6 +399,7 @@ func nameOf(kinds kind, whole bool) string {
 	if whole {
 		numberName = "a whole number"
 	}
+
 	var names []string
 	for i, name := range [...]string{"null", "true or false", numberName, "a text", "a list", "an object"} {
 		if kinds&(1<<i) != 0 {
@@ -380,11 +409,11 @@ func nameOf(kinds kind, whole bool) string {
 	return strings.Join(names, " or ")
 }
 
-func count(n int, what string) string {
+func pluralize(n int, noun string) string {
 	if n != 1 {
-		what += "s"
+		noun += "s"
 	}
-	return strconv.Itoa(n) + " " + what
+	return strconv.Itoa(n) + " " + noun
 }
 
 func appendIndex(b []byte, i int) []byte {
@@ -395,11 +424,14 @@ func appendIndex(b []byte, i int) []byte {
 func appendKey(b, name []byte) []byte {
 	plain := len(name) > 0
 	for i, c := range name {
-		plain = plain && (c == '_' || c|0x20 >= 'a' && c|0x20 <= 'z' || i > 0 && c >= '0' && c <= '9')
+		letter := c == '_' || (c|0x20 >= 'a' && c|0x20 <= 'z')
+		laterDigit := i > 0 && c >= '0' && c <= '9'
+		plain = plain && (letter || laterDigit)
 	}
 	if plain {
 		return append(append(b, '.'), name...)
 	}
+
 	b = append(b, "['"...)
 	for _, c := range string(name) {
 		switch {

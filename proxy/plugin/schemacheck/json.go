@@ -50,19 +50,24 @@ var (
 
 // read parses JSON. The tree retains text.
 func (t *tree) read(text []byte) error {
-	t.text, t.values, t.depth, t.pos = text, t.values[:0], 0, 0
-	t.space()
+	t.text = text
+	t.values = t.values[:0]
+	t.depth = 0
+	t.pos = 0
+
+	t.skipSpace()
 	if err := t.readValue(0, 0, false); err != nil {
 		return err
 	}
-	t.space()
+
+	t.skipSpace()
 	if t.pos < len(t.text) {
 		return errJSON
 	}
 	return nil
 }
 
-func (t *tree) space() {
+func (t *tree) skipSpace() {
 	for t.pos < len(t.text) {
 		switch t.text[t.pos] {
 		case ' ', '\t', '\r', '\n':
@@ -78,9 +83,11 @@ func (t *tree) readValue(key, keyTo int, keyEscaped bool) error {
 	if t.pos >= len(t.text) {
 		return errJSON
 	}
+
 	v := value{from: int32(t.pos), key: int32(key), keyTo: int32(keyTo), keyEscaped: keyEscaped}
 	at := len(t.values)
 	t.values = append(t.values, v)
+
 	var err error
 	switch c := t.text[t.pos]; c {
 	case '"':
@@ -98,18 +105,23 @@ func (t *tree) readValue(key, keyTo int, keyEscaped bool) error {
 		if t.depth > maxDepth {
 			return errDeep
 		}
-		v.count, err = t.readList(c)
+		v.count, err = t.readContainer(c)
 		t.depth--
 		v.to = int32(t.pos)
 	case 't':
-		v.kind, err = boolean, t.readWord("true")
+		v.kind = boolean
+		err = t.readWord("true")
 	case 'f':
-		v.kind, err = boolean, t.readWord("false")
+		v.kind = boolean
+		err = t.readWord("false")
 	case 'n':
-		v.kind, err = null, t.readWord("null")
+		v.kind = null
+		err = t.readWord("null")
 	default:
-		v.kind, err = number, t.readNumber()
+		v.kind = number
+		err = t.readNumber()
 	}
+
 	if v.to == 0 {
 		v.to = int32(t.pos)
 	}
@@ -160,36 +172,41 @@ func isHex(b []byte) bool {
 	return true
 }
 
-func (t *tree) readList(open byte) (count int32, err error) {
+func (t *tree) readContainer(open byte) (count int32, err error) {
 	end := open + 2 // in ASCII, '}' and ']' come two after '{' and '['
 	t.pos++
-	t.space()
+	t.skipSpace()
 	if t.pos < len(t.text) && t.text[t.pos] == end {
 		t.pos++
 		return 0, nil
 	}
+
 	for {
-		key, keyTo, escaped := 0, 0, false
+		var key, keyTo int
+		var escaped bool
 		if open == '{' {
 			if t.pos >= len(t.text) || t.text[t.pos] != '"' {
 				return 0, errJSON
 			}
 			key = t.pos + 1
-			if keyTo, escaped, err = t.readText(); err != nil {
+			keyTo, escaped, err = t.readText()
+			if err != nil {
 				return 0, err
 			}
-			t.space()
+			t.skipSpace()
 			if t.pos >= len(t.text) || t.text[t.pos] != ':' {
 				return 0, errJSON
 			}
 			t.pos++
-			t.space()
+			t.skipSpace()
 		}
+
 		if err := t.readValue(key, keyTo, escaped); err != nil {
 			return 0, err
 		}
 		count++
-		t.space()
+
+		t.skipSpace()
 		if t.pos >= len(t.text) {
 			return 0, errJSON
 		}
@@ -199,7 +216,7 @@ func (t *tree) readList(open byte) (count int32, err error) {
 		case end:
 			return count, nil
 		case ',':
-			t.space()
+			t.skipSpace()
 		default:
 			return 0, errJSON
 		}
@@ -225,6 +242,7 @@ func numberLength(b []byte) int {
 		}
 		return i > from
 	}
+
 	if i < len(b) && b[i] == '-' {
 		i++
 	}
@@ -233,12 +251,14 @@ func numberLength(b []byte) int {
 	} else if !digits() {
 		return 0
 	}
+
 	if i < len(b) && b[i] == '.' {
 		i++
 		if !digits() {
 			return 0
 		}
 	}
+
 	if i < len(b) && b[i]|0x20 == 'e' {
 		i++
 		if i < len(b) && (b[i] == '+' || b[i] == '-') {
@@ -264,6 +284,7 @@ func decode(raw []byte, escaped bool) []byte {
 	if !escaped {
 		return raw
 	}
+
 	quoted := make([]byte, 0, len(raw)+2)
 	quoted = append(append(append(quoted, '"'), raw...), '"')
 	var s string
@@ -295,7 +316,10 @@ func (t *tree) appendCanonical(b []byte, at int32) []byte {
 		for i := at + 1; i < v.next; i = t.values[i].next {
 			fields = append(fields, i)
 		}
-		slices.SortStableFunc(fields, func(a, b int32) int { return bytes.Compare(t.name(&t.values[a]), t.name(&t.values[b])) })
+		slices.SortStableFunc(fields, func(a, b int32) int {
+			return bytes.Compare(t.name(&t.values[a]), t.name(&t.values[b]))
+		})
+
 		b = append(b, '{')
 		for _, i := range fields {
 			m := &t.values[i]
@@ -313,6 +337,7 @@ func appendText(b, raw []byte, escaped bool) []byte {
 	if !bytes.ContainsAny(raw, `"\`) {
 		return append(append(append(b, '"'), raw...), '"')
 	}
+
 	b = append(b, '"')
 	for _, c := range raw {
 		if c == '"' || c == '\\' {

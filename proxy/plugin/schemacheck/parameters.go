@@ -17,13 +17,16 @@ func (e *Endpoint) Parameters(r *httpreq.Request) (violation string) {
 	if len(e.parameters) == 0 && e.query == nil {
 		return ""
 	}
+
 	c := checks.Get().(*check)
 	defer c.release()
+
 	if e.query != nil {
-		if violation := c.wholeQuery(e.query, bytes.TrimPrefix(r.Query, []byte("?"))); violation != "" {
+		if violation := c.validateWholeQuery(e.query, bytes.TrimPrefix(r.Query, []byte("?"))); violation != "" {
 			return violation
 		}
 	}
+
 	if e.inQuery {
 		c.readPairs(bytes.TrimPrefix(r.Query, []byte("?")))
 	}
@@ -31,21 +34,22 @@ func (e *Endpoint) Parameters(r *httpreq.Request) (violation string) {
 	if e.pattern != nil {
 		variables, _ = e.pattern.Variables(string(r.Route))
 	}
+
 	for i := range e.parameters {
 		p := &e.parameters[i]
 		switch p.In {
 		case config.InQuery:
-			violation = c.inPairs(p, c.pairs)
+			violation = c.validatePairs(p, c.pairs)
 		case config.InHeader:
-			violation = c.given(p, headerLines(r.Fields, p.name))
+			violation = c.validateEach(p, headerLines(r.Fields, p.name))
 		case config.InCookie:
 			if found := cookies(r.Fields); p.Style == config.StyleCookie {
-				violation = c.inPairs(p, found)
+				violation = c.validatePairs(p, found)
 			} else {
-				violation = c.given(p, valuesOfName(found, p.name))
+				violation = c.validateEach(p, valuesOfName(found, p.name))
 			}
 		case config.InPath:
-			value := []byte(nil)
+			var value []byte
 			if p.segment > 0 {
 				value = segment(r.Route, p.segment)
 			} else if v, ok := variables[p.Name]; ok {
@@ -55,7 +59,7 @@ func (e *Endpoint) Parameters(r *httpreq.Request) (violation string) {
 				value = bytes.ReplaceAll(value, []byte(httpreq.EncodedSlash), []byte("/"))
 			}
 			if value != nil {
-				violation = c.text1(p, value)
+				violation = c.validateSerialized(p, value)
 			}
 		}
 		if violation != "" {
@@ -75,6 +79,7 @@ func segment(path []byte, i int) []byte {
 		if end < 0 {
 			end = len(path)
 		}
+
 		i--
 		if i == 0 && end > 0 {
 			return path[:end]
@@ -94,11 +99,13 @@ func headerLines(fields header.List, name []byte) [][]byte {
 			continue
 		}
 		if !found {
-			all, found = f.Value, true
+			all = f.Value
+			found = true
 		} else {
 			all = append(append(bytes.Clone(all), ", "...), f.Value...)
 		}
 	}
+
 	if !found {
 		return nil
 	}
@@ -115,9 +122,9 @@ func cookies(fields header.List) (all []pair) {
 			continue
 		}
 		for rest := f.Value; len(rest) > 0; {
-			var one []byte
-			one, rest, _ = bytes.Cut(rest, []byte(";"))
-			name, value, _ := bytes.Cut(header.Trim(one), []byte("="))
+			var item []byte
+			item, rest, _ = bytes.Cut(rest, []byte(";"))
+			name, value, _ := bytes.Cut(header.Trim(item), []byte("="))
 			all = append(all, pair{name: name, value: value})
 		}
 	}
@@ -125,36 +132,36 @@ func cookies(fields header.List) (all []pair) {
 }
 
 func valuesOfName(pairs []pair, name []byte) (values [][]byte) {
-	for _, one := range pairs {
-		if bytes.Equal(one.name, name) {
-			values = append(values, one.value)
+	for _, entry := range pairs {
+		if bytes.Equal(entry.name, name) {
+			values = append(values, entry.value)
 		}
 	}
 	return values
 }
 
-// wholeQuery validates the query as a single value.
-func (c *check) wholeQuery(of *bodyValidator, query []byte) string {
-	for _, how := range of.content {
+// validateWholeQuery validates the query as a single value.
+func (c *check) validateWholeQuery(body *bodyValidator, query []byte) string {
+	for _, content := range body.content {
 		switch {
-		case how.validator == nil:
-		case how.mediaType == config.FormType: // an empty object produces an empty query
-			if len(query) == 0 && !of.required {
+		case content.validator == nil:
+		case content.mediaType == config.FormType: // an empty object produces an empty query
+			if len(query) == 0 && !body.required {
 				return ""
 			}
-			return c.form("query", how, query)
-		case len(query) > 0 && config.IsJSON(how.mediaType):
-			c.room = c.room[:0]
+			return c.validateForm("query", content, query)
+		case len(query) > 0 && config.IsJSON(content.mediaType):
+			c.pairText = c.pairText[:0]
 			if c.read(c.unescaped(bytes.ReplaceAll(query, []byte("+"), []byte("%2B")))) != nil {
 				return "the query is not JSON"
 			}
-			if !c.root(how.validator) {
+			if !c.validateRoot(content.validator) {
 				return c.message("query")
 			}
 			return ""
 		}
 	}
-	if len(query) == 0 && of.required {
+	if len(query) == 0 && body.required {
 		return "the query is missing"
 	}
 	return ""
@@ -163,6 +170,9 @@ func (c *check) wholeQuery(of *bodyValidator, query []byte) string {
 // label returns the parameter's name for error messages.
 func (p *parameter) label() string { return p.In + " parameter " + p.Name }
 
+// wants reports whether the schema allows a kind of value without allowing every kind.
+func (p *parameter) wants(k kind) bool { return p.kinds != allKinds && p.kinds&k != 0 }
+
 func (c *check) missingMessage(p *parameter) string {
 	if p.Required {
 		return p.label() + " is missing"
@@ -170,40 +180,43 @@ func (c *check) missingMessage(p *parameter) string {
 	return ""
 }
 
-// given validates every value of a parameter, because the backend may use any of them.
-func (c *check) given(p *parameter, values [][]byte) string {
+// validateEach validates every value of a parameter, because the backend may use any of them.
+func (c *check) validateEach(p *parameter, values [][]byte) string {
 	if len(values) == 0 {
 		return c.missingMessage(p)
 	}
 	for _, v := range values {
-		if violation := c.text1(p, v); violation != "" {
+		if violation := c.validateSerialized(p, v); violation != "" {
 			return violation
 		}
 	}
 	return ""
 }
 
-// inPairs finds and validates a query parameter or cookie.
-func (c *check) inPairs(p *parameter, pairs []pair) string {
+// validatePairs finds and validates a query parameter or cookie.
+func (c *check) validatePairs(p *parameter, pairs []pair) string {
 	switch {
 	case p.Style == config.StyleDeep && p.kinds&object != 0:
-		return c.deep(p, pairs)
+		return c.validateDeepObject(p, pairs)
 	case p.isSpread:
-		return c.fields(p, pairs)
-	case p.kinds&array != 0 && p.kinds != every && (p.Style == config.StyleForm || p.Style == config.StyleCookie) && p.Explode:
-		return c.repeated(p, pairs)
+		return c.validateSpread(p, pairs)
+	case p.wants(array) && (p.Style == config.StyleForm || p.Style == config.StyleCookie) && p.Explode:
+		return c.validateRepeated(p, pairs)
 	}
+
 	found := false
 	for i := range pairs {
-		one := &pairs[i]
-		if !bytes.Equal(one.name, p.name) {
+		entry := &pairs[i]
+		if !bytes.Equal(entry.name, p.name) {
 			continue
 		}
+
 		found = true
-		if len(one.value) == 0 && p.Empty || c.isListOf(p, one.raw) {
+		allowedEmpty := len(entry.value) == 0 && p.Empty
+		if allowedEmpty || c.isValidRawList(p, entry.raw) {
 			continue
 		}
-		if violation := c.text1(p, one.value); violation != "" {
+		if violation := c.validateSerialized(p, entry.value); violation != "" {
 			return violation
 		}
 	}
@@ -213,56 +226,60 @@ func (c *check) inPairs(p *parameter, pairs []pair) string {
 	return ""
 }
 
-// repeated validates a list that is sent by repeating its name.
-func (c *check) repeated(p *parameter, pairs []pair) string {
+// validateRepeated validates a list that is sent by repeating its name.
+func (c *check) validateRepeated(p *parameter, pairs []pair) string {
 	values := make([][]byte, 0, 8)
 	for i := range pairs {
-		if one := &pairs[i]; bytes.Equal(one.name, p.name) {
-			values = append(values, one.value)
+		if entry := &pairs[i]; bytes.Equal(entry.name, p.name) {
+			values = append(values, entry.value)
 		}
 	}
+
 	switch {
 	case len(values) == 0:
 		return c.missingMessage(p)
-	case len(values) == 1 && (len(values[0]) == 0 && p.Empty || p.kinds&^array != 0 && c.scalar(p, values[0]) == ""):
+	case len(values) > 1: // can only be a list
+	case len(values[0]) == 0 && p.Empty:
+		return ""
+	case p.kinds&^array != 0 && c.validateScalar(p, values[0]) == "":
 		return ""
 	}
-	return c.attempts(p, func(asText bool) {
-		c.list(p.validator.item(), asText, values)
+	return c.buildAndValidate(p, func(asText bool) {
+		c.addList(p.validator.forItems(), asText, values)
 	})
 }
 
-// fields validates an object whose fields are separate parameters.
-func (c *check) fields(p *parameter, pairs []pair) string {
-	var all field
+// validateSpread validates an object whose fields are separate parameters.
+func (c *check) validateSpread(p *parameter, pairs []pair) string {
+	var root field
 	for i := range pairs {
-		if one := &pairs[i]; slices.Contains(p.fields, string(one.name)) {
-			f := all.in(one.name)
-			f.values = append(f.values, one.value)
+		if entry := &pairs[i]; slices.Contains(p.fields, string(entry.name)) {
+			f := root.subfield(entry.name)
+			f.values = append(f.values, entry.value)
 		}
 	}
-	return c.object1(p, &all)
+	return c.validateAssembled(p, &root)
 }
 
-// deep validates an object in the form name[field].
-func (c *check) deep(p *parameter, pairs []pair) string {
-	var all field
+// validateDeepObject validates an object in the form name[field].
+func (c *check) validateDeepObject(p *parameter, pairs []pair) string {
+	var root field
 	for i := range pairs {
-		one := &pairs[i]
-		if rest, ok := bytes.CutPrefix(one.name, p.name); ok && len(rest) > 0 && rest[0] == '[' {
-			all.add(rest, one.value, 0)
+		entry := &pairs[i]
+		if rest, ok := bytes.CutPrefix(entry.name, p.name); ok && len(rest) > 0 && rest[0] == '[' {
+			root.add(rest, entry.value, 0)
 		}
 	}
-	return c.object1(p, &all)
+	return c.validateAssembled(p, &root)
 }
 
-// object1 validates an object built from several pairs. An empty object produces no pairs at all.
-func (c *check) object1(p *parameter, all *field) string {
+// validateAssembled validates an object built from several pairs. An empty object produces no pairs at all.
+func (c *check) validateAssembled(p *parameter, root *field) string {
 	violation := ""
-	if all.fields != nil || p.Required {
-		violation = c.attempts(p, func(asText bool) { c.field(all, p.validator, asText, nil) })
+	if root.fields != nil || p.Required {
+		violation = c.buildAndValidate(p, func(asText bool) { c.addField(root, p.validator, asText, nil) })
 	}
-	if violation != "" && all.fields == nil {
+	if violation != "" && root.fields == nil {
 		return c.missingMessage(p)
 	}
 	return violation
@@ -275,17 +292,19 @@ type pair struct{ name, value, raw []byte }
 
 // readPairs parses a query or form body.
 func (c *check) readPairs(text []byte) {
-	c.pairs, c.room = c.pairs[:0], c.room[:0]
-	if cap(c.room) < len(text) {
-		c.room = make([]byte, 0, len(text)) // pairs point into it, so it must not grow
+	c.pairs = c.pairs[:0]
+	c.pairText = c.pairText[:0]
+	if cap(c.pairText) < len(text) {
+		c.pairText = make([]byte, 0, len(text)) // pairs point into it, so it must not grow
 	}
+
 	for len(text) > 0 {
-		var one []byte
-		one, text, _ = bytes.Cut(text, []byte("&"))
-		if len(one) == 0 {
+		var item []byte
+		item, text, _ = bytes.Cut(text, []byte("&"))
+		if len(item) == 0 {
 			continue
 		}
-		name, value, _ := bytes.Cut(one, []byte("="))
+		name, value, _ := bytes.Cut(item, []byte("="))
 		c.pairs = append(c.pairs, pair{c.unescaped(name), c.unescaped(value), value})
 	}
 }
@@ -295,32 +314,36 @@ func (c *check) unescaped(b []byte) []byte {
 	if !bytes.ContainsAny(b, "%+") {
 		return b
 	}
-	begin := len(c.room)
+
+	begin := len(c.pairText)
 	for i := 0; i < len(b); i++ {
 		switch b[i] {
 		case '+':
-			c.room = append(c.room, ' ')
+			c.pairText = append(c.pairText, ' ')
 			continue
 		case '%':
 			if v, ok := httpsyntax.Unhex(b[i:]); ok {
-				c.room = append(c.room, v)
+				c.pairText = append(c.pairText, v)
 				i += 2
 				continue
 			}
 		}
-		c.room = append(c.room, b[i])
+		c.pairText = append(c.pairText, b[i])
 	}
-	return c.room[begin:len(c.room):len(c.room)]
+	return c.pairText[begin:len(c.pairText):len(c.pairText)]
 }
 
 // start begins a new tree to be built from strings.
-func (c *check) start() { c.values, c.text = c.values[:0], c.made[:0] }
+func (c *check) start() {
+	c.values = c.values[:0]
+	c.text = c.built[:0]
+}
 
 // put appends b to the tree's text and returns its bounds.
 func (c *check) put(b []byte) (from, to int32) {
 	from = int32(len(c.text))
 	c.text = append(c.text, b...)
-	c.made = c.text
+	c.built = c.text
 	return from, int32(len(c.text))
 }
 
@@ -329,7 +352,9 @@ func (c *check) addEmbeddedJSON(key, b []byte) (ok bool) {
 	before := len(c.values)
 	from, to := c.put(key)
 	start, _ := c.put(b)
-	c.pos, c.depth = int(start), 0
+
+	c.pos = int(start)
+	c.depth = 0
 	if c.readValue(int(from), int(to), false) != nil || c.pos < len(c.text) {
 		c.values = c.values[:before]
 		return false
@@ -337,14 +362,18 @@ func (c *check) addEmbeddedJSON(key, b []byte) (ok bool) {
 	return true
 }
 
-// one adds a single value to the tree. If asText is set, something that looks like a number stays a
+// addValue adds a single value to the tree. If asText is set, something that looks like a number stays a
 // string, provided that the schema allows strings.
-func (c *check) one(kinds kind, asText bool, key, b []byte) {
-	if kinds&text == 0 && len(b) > 0 && (b[0] == '{' || b[0] == '[') && c.addEmbeddedJSON(key, b) {
-		return
+func (c *check) addValue(kinds kind, asText bool, key, b []byte) {
+	if kinds&text == 0 && startsContainer(b) {
+		added := c.addEmbeddedJSON(key, b)
+		if added {
+			return
+		}
 	}
+
 	v := value{kind: text}
-	if kinds != every && (!asText || kinds&text == 0) {
+	if kinds != allKinds && (!asText || kinds&text == 0) {
 		v.kind = kindOf(kinds, b)
 	}
 	v.key, v.keyTo = c.put(key)
@@ -353,6 +382,9 @@ func (c *check) one(kinds kind, asText bool, key, b []byte) {
 	c.values[len(c.values)-1].next = int32(len(c.values))
 }
 
+// startsContainer reports whether b starts like a JSON object or array.
+func startsContainer(b []byte) bool { return len(b) > 0 && (b[0] == '{' || b[0] == '[') }
+
 // kindOf returns which of the allowed kinds b represents, defaulting to a string.
 func kindOf(kinds kind, b []byte) kind {
 	switch word := string(b); {
@@ -360,15 +392,17 @@ func kindOf(kinds kind, b []byte) kind {
 		return number
 	case kinds&boolean != 0 && (word == "true" || word == "false"):
 		return boolean
-	case kinds&null != 0 && (word == "null" || word == "" && kinds&text == 0):
+	case kinds&null != 0 && word == "null":
+		return null
+	case kinds&null != 0 && word == "" && kinds&text == 0:
 		return null
 	}
 	return text
 }
 
-// isOne reports whether b is valid as a single value of these kinds, as opposed to a one-item list.
-func isOne(kinds kind, b []byte) bool {
-	return kinds&kindOf(kinds, b) != 0 || len(b) > 0 && (b[0] == '{' || b[0] == '[') && json.Valid(b)
+// isSingleValue reports whether b is valid as a single value of these kinds, as opposed to a one-item list.
+func isSingleValue(kinds kind, b []byte) bool {
+	return kinds&kindOf(kinds, b) != 0 || (startsContainer(b) && json.Valid(b))
 }
 
 // open begins an array or object, and returns a function that ends it.
@@ -377,56 +411,60 @@ func (c *check) open(k kind, key []byte) (end func(count int)) {
 	v := value{kind: k}
 	v.key, v.keyTo = c.put(key)
 	c.values = append(c.values, v)
-	return func(count int) { c.values[at].next, c.values[at].count = int32(len(c.values)), int32(count) }
+
+	return func(count int) {
+		c.values[at].next = int32(len(c.values))
+		c.values[at].count = int32(count)
+	}
 }
 
-// list adds a list.
-func (c *check) list(items *validator, asText bool, values [][]byte) {
-	c.listOf(items, asText, nil, values)
+// addList adds a list.
+func (c *check) addList(items *validator, asText bool, values [][]byte) {
+	c.addNamedList(items, asText, nil, values)
 }
 
-func (c *check) listOf(items *validator, asText bool, key []byte, values [][]byte) {
+func (c *check) addNamedList(items *validator, asText bool, key []byte, values [][]byte) {
 	kinds := items.accepts()
 	end := c.open(array, key)
 	for _, v := range values {
-		c.one(kinds, asText, nil, v)
+		c.addValue(kinds, asText, nil, v)
 	}
 	end(len(values))
 }
 
-// members adds an object.
-func (c *check) members(r *validator, asText bool, members []pair) {
+// addObject adds an object.
+func (c *check) addObject(r *validator, asText bool, fields []pair) {
 	end := c.open(object, nil)
-	for _, m := range members {
-		c.one(r.part(string(m.name)).accepts(), asText, m.name, m.value)
+	for _, m := range fields {
+		c.addValue(r.forField(string(m.name)).accepts(), asText, m.name, m.value)
 	}
-	end(len(members))
+	end(len(fields))
 }
 
-// attempts validates the value that the add function builds. It tries twice, because input such as 5 may be
+// buildAndValidate validates the value that the add function builds. It tries twice, because input such as 5 may be
 // either a number or a string.
-func (c *check) attempts(p *parameter, add func(asText bool)) string {
-	first := ""
+func (c *check) buildAndValidate(p *parameter, add func(asText bool)) string {
+	firstViolation := ""
 	for _, asText := range [...]bool{false, true} {
 		c.start()
 		add(asText)
-		if c.root(p.validator) {
+		if c.validateRoot(p.validator) {
 			return ""
 		}
-		if first == "" {
-			first = c.message(p.label())
+		if firstViolation == "" {
+			firstViolation = c.message(p.label())
 		}
 	}
-	return first
+	return firstViolation
 }
 
-// scalar validates a single value.
-func (c *check) scalar(p *parameter, b []byte) string {
-	return c.attempts(p, func(asText bool) { c.one(p.kinds, asText, nil, b) })
+// validateScalar validates a single value.
+func (c *check) validateScalar(p *parameter, b []byte) string {
+	return c.buildAndValidate(p, func(asText bool) { c.addValue(p.kinds, asText, nil, b) })
 }
 
-// text1 validates a parameter whose whole value is one string.
-func (c *check) text1(p *parameter, b []byte) string {
+// validateSerialized validates a parameter whose whole value is one string.
+func (c *check) validateSerialized(p *parameter, b []byte) string {
 	if p.validator == nil {
 		return ""
 	}
@@ -434,11 +472,12 @@ func (c *check) text1(p *parameter, b []byte) string {
 		if err := c.read(b); err != nil {
 			return p.label() + " " + err.Error()
 		}
-		if !c.root(p.validator) {
+		if !c.validateRoot(p.validator) {
 			return c.message(p.label())
 		}
 		return ""
 	}
+
 	switch p.Style {
 	case config.StyleLabel:
 		b = bytes.TrimPrefix(b, []byte("."))
@@ -448,17 +487,21 @@ func (c *check) text1(p *parameter, b []byte) string {
 			b = bytes.TrimPrefix(b, append(p.name[:len(p.name):len(p.name)], '='))
 		}
 	}
-	isList, isObject := p.kinds != every && p.kinds&array != 0, p.kinds != every && p.kinds&object != 0
+
+	isList := p.wants(array)
+	isObject := p.wants(object)
 	if !isList && !isObject {
-		return c.scalar(p, b)
+		return c.validateScalar(p, b)
 	}
-	if p.kinds&^(array|object) != 0 && c.scalar(p, b) == "" {
+	if p.kinds&^(array|object) != 0 && c.validateScalar(p, b) == "" {
 		return ""
 	}
+
 	parts := split(p, b)
 	if isList {
-		return c.attempts(p, func(asText bool) { c.list(p.validator.item(), asText, parts) })
+		return c.buildAndValidate(p, func(asText bool) { c.addList(p.validator.forItems(), asText, parts) })
 	}
+
 	var fields []pair
 	if p.Explode {
 		for _, part := range parts {
@@ -470,37 +513,38 @@ func (c *check) text1(p *parameter, b []byte) string {
 			fields = append(fields, pair{name: parts[i], value: parts[i+1]})
 		}
 	}
-	return c.attempts(p, func(asText bool) { c.members(p.validator, asText, fields) })
+	return c.buildAndValidate(p, func(asText bool) { c.addObject(p.validator, asText, fields) })
 }
 
-// commas matches an encoded comma.
-var commas = regexp.MustCompile(`%2[cC]`)
+// encodedComma matches an encoded comma.
+var encodedComma = regexp.MustCompile(`%2[cC]`)
 
-// isListOf reports whether a query value is a valid list when only unencoded commas separate its items (RFC
+// isValidRawList reports whether a query value is a valid list when only unencoded commas separate its items (RFC
 // 6570 3.2.1). Many clients encode the separator too, so the caller tries again with the decoded value.
-func (c *check) isListOf(p *parameter, raw []byte) bool {
-	if p.kinds == every || p.kinds&array == 0 || delimiter(p.Form) != "," || !commas.Match(raw) {
+func (c *check) isValidRawList(p *parameter, raw []byte) bool {
+	if !p.wants(array) || delimiter(p.Form) != "," || !encodedComma.Match(raw) {
 		return false
 	}
+
 	items := bytes.Split(raw, []byte(","))
 	for i := range items {
 		items[i] = c.unescaped(items[i])
 	}
-	return c.attempts(p, func(asText bool) { c.list(p.validator.item(), asText, items) }) == ""
+	return c.buildAndValidate(p, func(asText bool) { c.addList(p.validator.forItems(), asText, items) }) == ""
 }
 
 // split splits a list into its items.
 func split(p *parameter, b []byte) [][]byte {
-	between := delimiter(p.Form)
+	separator := delimiter(p.Form)
 	switch {
 	case p.Style == config.StyleLabel && p.Explode:
-		between = "."
+		separator = "."
 	case p.Style == config.StyleMatrix && p.Explode && p.kinds&array != 0:
-		between = ";" + p.Name + "="
+		separator = ";" + p.Name + "="
 	case p.Style == config.StyleMatrix && p.Explode:
-		between = ";"
+		separator = ";"
 	}
-	return parts(b, between)
+	return splitTrimmed(b, separator)
 }
 
 // delimiter returns the separator between list items.
@@ -516,11 +560,11 @@ func delimiter(f config.Form) string {
 	return ","
 }
 
-func parts(b []byte, between string) [][]byte {
+func splitTrimmed(b []byte, separator string) [][]byte {
 	if len(b) == 0 {
 		return nil
 	}
-	list := bytes.Split(b, []byte(between))
+	list := bytes.Split(b, []byte(separator))
 	for i := range list {
 		list[i] = bytes.TrimSpace(list[i])
 	}

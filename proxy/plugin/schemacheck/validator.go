@@ -24,16 +24,16 @@ type validator struct {
 	whole bool
 	// accepted is the subset of types that the subschemas (allOf and so on) also allow.
 	accepted kind
-	// bare is true if the validator is only a reference to all[0]. cyclic is true if it can refer back to
+	// bare is true if the validator is only a reference to allOf[0]. cyclic is true if it can refer back to
 	// itself for the same value.
 	bare, cyclic bool
 
 	// allowed, if set, lists the only valid values.
-	allowed *values
+	allowed *valueSet
 
 	// Subschemas for the same value: allOf, anyOf, oneOf, not, if, then and else.
-	all, any, one            []*validator
-	not, when, then, without *validator
+	allOf, anyOf, oneOf                   []*validator
+	not, ifSchema, thenSchema, elseSchema *validator
 
 	// Optional constraints for each kind of value.
 	*objects
@@ -42,15 +42,18 @@ type validator struct {
 	*numbers
 }
 
-// every is the mask of all kinds.
-const every = null | boolean | number | text | array | object
+// allKinds is the mask of all kinds.
+const allKinds = null | boolean | number | text | array | object
 
-// values is the set of values in an enum or const.
-type values struct {
+// valueSet is the set of values in an enum or const.
+type valueSet struct {
 	texts map[string]bool // canonical encodings
 	kinds kind
 	shown string // for error messages
 }
+
+// requiredBits is the number of bits in property.required.
+const requiredBits = 64
 
 type objects struct {
 	// properties holds the declared properties, and required lists the mandatory ones. Each of the first 64
@@ -61,7 +64,8 @@ type objects struct {
 	additional          *validator // additionalProperties
 	unevaluated         *validator // unevaluatedProperties
 	names               *validator
-	fewest, most        int // minProperties and maxProperties, or -1 for no maximum
+	minProperties       int
+	maxProperties       int // -1 for no limit
 	dependents          map[string][]string
 	dependentValidators map[string]*validator
 }
@@ -81,12 +85,12 @@ type arrays struct {
 	prefix           []*validator
 	items            *validator // applies after prefix
 	unevaluatedItems *validator
-	shortest         int
-	longest          int // -1 for no limit
+	minItems         int
+	maxItems         int // -1 for no limit
 	unique           bool
 	contains         *validator
-	least            int // minContains
-	atMost           int // maxContains, or -1
+	minContains      int
+	maxContains      int // -1 for no limit
 }
 
 type texts struct {
@@ -97,13 +101,13 @@ type texts struct {
 }
 
 type numbers struct {
-	min, max, above, below, multiple *bound
+	min, max, exclusiveMin, exclusiveMax, multipleOf *bound
 }
 
 // accepts returns the kinds of values that r can accept.
 func (r *validator) accepts() kind {
 	if r == nil {
-		return every
+		return allKinds
 	}
 	return r.accepted
 }
@@ -142,21 +146,27 @@ const maxRepetitions = 1000
 // fewerRepetitions relaxes a count that exceeds Go's limit.
 func fewerRepetitions(count string) string {
 	parts := repetitions.FindStringSubmatch(count)
-	least, err := strconv.Atoi(parts[1])
-	most, noLimit := strconv.Atoi(parts[3])
-	if err != nil || least <= maxRepetitions && (parts[2] == "" || noLimit == nil && most <= maxRepetitions) {
+	lower, err := strconv.Atoi(parts[1])
+	if err != nil {
 		return count
 	}
-	return fmt.Sprintf("{%d,}", min(least, maxRepetitions))
+
+	upper, err := strconv.Atoi(parts[3])
+	upperFits := parts[2] == "" || (err == nil && upper <= maxRepetitions)
+	if lower <= maxRepetitions && upperFits {
+		return count
+	}
+	return fmt.Sprintf("{%d,}", min(lower, maxRepetitions))
 }
 
 func newPattern(expression string) (*pattern, error) {
 	if len(expression) > maxPatternBytes {
 		return nil, fmt.Errorf("has %d bytes, at most %d are allowed", len(expression), maxPatternBytes)
 	}
+
 	text := unicodeEscape.ReplaceAllString(expression, `\x{$1}`)
 	parsed, err := syntax.Parse(text, syntax.Perl)
-	if wrong := new(syntax.Error); errors.As(err, &wrong) && wrong.Code == syntax.ErrInvalidRepeatSize {
+	if syntaxErr := new(syntax.Error); errors.As(err, &syntaxErr) && syntaxErr.Code == syntax.ErrInvalidRepeatSize {
 		text = repetitions.ReplaceAllStringFunc(text, fewerRepetitions)
 		parsed, err = syntax.Parse(text, syntax.Perl)
 	}
@@ -166,6 +176,7 @@ func newPattern(expression string) (*pattern, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	program, err := syntax.Compile(parsed.Simplify())
 	if err != nil {
 		return nil, err
@@ -173,6 +184,7 @@ func newPattern(expression string) (*pattern, error) {
 	if len(program.Inst) > maxPatternSize {
 		return nil, errors.New("is too large: use smaller repetition counts, and maxLength")
 	}
+
 	compiled, err := regexp.Compile(text)
 	if err != nil {
 		return nil, err
@@ -180,19 +192,20 @@ func newPattern(expression string) (*pattern, error) {
 	return &pattern{Regexp: compiled, size: len(program.Inst)}, nil
 }
 
-// within calls pick on r and on the subschemas that apply to the same value, and returns the first result. The
+// search calls pick on r and on the subschemas that apply to the same value, and returns the first result. The
 // left counter limits the search, because schemas can be cyclic or very large.
-func (r *validator) within(pick func(*validator) (*validator, bool), left *int) (*validator, bool) {
+func (r *validator) search(pick func(*validator) (*validator, bool), left *int) (*validator, bool) {
 	*left--
 	if r == nil || *left < 0 {
 		return nil, false
 	}
+
 	if found, ok := pick(r); ok {
 		return found, true
 	}
-	for _, list := range [...][]*validator{r.all, r.any, r.one, {r.then, r.without}} {
+	for _, list := range [...][]*validator{r.allOf, r.anyOf, r.oneOf, {r.thenSchema, r.elseSchema}} {
 		for _, other := range list {
-			if found, ok := other.within(pick, left); ok {
+			if found, ok := other.search(pick, left); ok {
 				return found, true
 			}
 		}
@@ -200,23 +213,25 @@ func (r *validator) within(pick func(*validator) (*validator, bool), left *int) 
 	return nil, false
 }
 
-// find calls within with a fixed limit.
+// find calls search with a fixed limit.
 func (r *validator) find(pick func(*validator) (*validator, bool)) (*validator, bool) {
 	left := 1000
-	return r.within(pick, &left)
+	return r.search(pick, &left)
 }
 
-// part returns the validator for a field, or nil.
-func (r *validator) part(name string) *validator {
-	if found, ok := r.find(func(r *validator) (*validator, bool) {
+// forField returns the validator for a field, or nil.
+func (r *validator) forField(name string) *validator {
+	declared, ok := r.find(func(r *validator) (*validator, bool) {
 		if r.objects == nil {
 			return nil, false
 		}
 		p := r.properties[name]
 		return p.validator, p.known
-	}); ok {
-		return found
+	})
+	if ok {
+		return declared
 	}
+
 	found, _ := r.find(func(r *validator) (*validator, bool) {
 		if r.objects == nil || r.additional == nil || r.additional.never {
 			return nil, false
@@ -226,8 +241,8 @@ func (r *validator) part(name string) *validator {
 	return found
 }
 
-// item returns the validator for list items, or nil.
-func (r *validator) item() *validator {
+// forItems returns the validator for list items, or nil.
+func (r *validator) forItems() *validator {
 	found, _ := r.find(func(r *validator) (*validator, bool) {
 		if r.arrays == nil || r.items == nil {
 			return nil, false
@@ -249,6 +264,7 @@ func (r *validator) fieldNames() (names []string) {
 		}
 		return nil, false
 	})
+
 	slices.Sort(names)
 	return slices.Compact(names)
 }
@@ -308,6 +324,7 @@ func (b *bound) compare(raw []byte) int {
 		}
 		return 1
 	}
+
 	exact, ok := new(big.Rat).SetString(string(raw))
 	if !ok {
 		return 0
@@ -324,6 +341,7 @@ func (b *bound) isMultiple(raw []byte) bool {
 	if math.IsInf(near, 0) || len(raw) > longestNumber {
 		return false
 	}
+
 	exact, ok := new(big.Rat).SetString(string(raw))
 	return ok && exact.Quo(exact, b.exact).IsInt()
 }
@@ -332,8 +350,10 @@ func (b *bound) isMultiple(raw []byte) bool {
 func isWhole(raw []byte) bool {
 	// zeros counts the trailing zeros before the decimal point, and fraction is the position of the last
 	// nonzero digit after the point.
-	zeros, fraction, behind, digit := 0, 0, 0, false
+	var zeros, fraction, decimals int
+	nonzero := false
 	inFraction := false
+
 	for i, c := range raw {
 		switch {
 		case c == '.':
@@ -341,15 +361,17 @@ func isWhole(raw []byte) bool {
 		case c|0x20 == 'e':
 			power, err := strconv.Atoi(string(raw[i+1:]))
 			if err != nil { // the exponent overflowed
-				return !digit || raw[i+1] != '-'
+				return !nonzero || raw[i+1] != '-'
 			}
-			return !digit || power+zeros-fraction >= 0
+			return !nonzero || power+zeros-fraction >= 0
 		case c >= '0' && c <= '9':
 			if inFraction {
-				behind++
+				decimals++
 			}
 			if c != '0' {
-				digit, zeros, fraction = true, 0, behind
+				nonzero = true
+				zeros = 0
+				fraction = decimals
 			} else if !inFraction {
 				zeros++
 			}
