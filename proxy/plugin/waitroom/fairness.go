@@ -19,14 +19,15 @@ type Turns interface {
 const (
 	// A node counts as blocked for blockedFor after a rejection, or for stillBlockedFor if an admission follows. A slow
 	// node that finds units whenever it asks therefore doesn't set the pace for the others.
-	blockedFor, stillBlockedFor = time.Second, 50 * time.Millisecond
+	blockedFor      = time.Second
+	stillBlockedFor = 50 * time.Millisecond
 	// A node may lead by what a bucket regains in bucketLead, which covers several reports, or by one in windowLead of
 	// a window's units.
 	bucketLead = 100 * time.Millisecond
 	windowLead = 8
-	// A node that is ahead still asks after yieldPause, in case the others can't use the units. It isn't a round
+	// A node that is ahead still asks after yieldTimeout, in case the others can't use the units. It isn't a round
 	// number, so that it doesn't fall in step with a limit.
-	yieldPause = 437 * time.Millisecond
+	yieldTimeout = 437 * time.Millisecond
 )
 
 // share tracks this node's part of a counter while requests wait for it, here or elsewhere. The room's lock protects
@@ -40,7 +41,7 @@ type share struct {
 	maxLead      uint64
 	blockedUntil time.Time
 	// With a round trip longer than slowest, the node would keep units unused, so it doesn't claim its turns.
-	slowest time.Duration
+	maxRoundTrip time.Duration
 	// surplus is set from when the others have left units unused until the next rejection. The node then neither yields
 	// nor adds to its lead.
 	surplus bool
@@ -74,7 +75,7 @@ func (r *Room) join(counter quota.Queue) {
 		r.shares[counter.Counter] = s
 	}
 
-	s.slowest = max(counter.Interval, bucketLead)
+	s.maxRoundTrip = max(counter.Interval, bucketLead)
 	s.maxLead = max(counter.Step/windowLead, 1)
 	if counter.Limit.IsBucket() {
 		s.maxLead = max(uint64(bucketLead/max(counter.Interval, 1)), 1)
@@ -124,7 +125,7 @@ func (r *Room) report() {
 			positions = make([]turns.Position, len(reports))
 		}
 
-		r.learn(reports, positions)
+		r.applyPositions(reports, positions)
 		time.Sleep(turns.Interval)
 	}
 }
@@ -139,7 +140,7 @@ func (r *Room) reports(roundTrip time.Duration) (reports []turns.Report) {
 		if len(reports) == turns.MaxReports || r.life.Err() != nil {
 			break
 		}
-		blocked := r.queues[counter] != nil && now.Before(s.blockedUntil) && roundTrip <= s.slowest
+		blocked := r.queues[counter] != nil && now.Before(s.blockedUntil) && roundTrip <= s.maxRoundTrip
 		reports = append(reports, turns.Report{Counter: counter, Admitted: s.unreported, Blocked: blocked})
 	}
 
@@ -147,14 +148,16 @@ func (r *Room) reports(roundTrip time.Duration) (reports []turns.Report) {
 	return reports
 }
 
-// learn stores the positions, wakes the queues whose turn has come, and drops the shares that no node waits for.
-func (r *Room) learn(reports []turns.Report, positions []turns.Position) {
+// applyPositions stores the positions, wakes the queues whose turn has come, and drops the shares that no node waits
+// for.
+func (r *Room) applyPositions(reports []turns.Report, positions []turns.Position) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	expires := time.Now().Add(turns.Lifetime)
 	for i, report := range reports {
-		s, q := r.shares[report.Counter], r.queues[report.Counter]
+		s := r.shares[report.Counter]
+		q := r.queues[report.Counter]
 		wasContested := s.position.Contested
 		s.position = positions[i]
 		s.expires = expires

@@ -10,7 +10,9 @@ import (
 // latest verdict and returns the final one, and only the client's errors.
 //
 // Such requests form no queue. Their costs differ widely, and a small one that fits must not wait behind a large one.
-func (r *Room) Outlast(limits Limits, request *quota.Request, client Client, v quota.Verdict, deadline time.Time) (quota.Verdict, error) {
+func (r *Room) Outlast(
+	limits Limits, request *quota.Request, client Client, v quota.Verdict, deadline time.Time,
+) (quota.Verdict, error) {
 	counter := nameOf(request, &v)
 	if !r.beginOutlasting(counter) {
 		r.turnedAway.Add(1)
@@ -18,19 +20,21 @@ func (r *Room) Outlast(limits Limits, request *quota.Request, client Client, v q
 	}
 	defer r.endOutlasting(counter)
 
-	if mayWait, err := r.beginWait(request, client, v); !mayWait {
+	mayWait, err := r.beginWait(request, client, v)
+	if !mayWait {
 		return v, err
 	}
 
-	for pause := leastPause; v.AwaitsReservations(); pause = min(2*pause, mostPause) {
+	for backoff := minBackoff; v.AwaitsReservations(); backoff = min(2*backoff, maxBackoff) {
 		left := r.timeUntil(deadline)
 		if left <= 0 {
 			break
 		}
-		time.Sleep(min(pause, left))
+		time.Sleep(min(backoff, left))
 		if err := client.Check(); err != nil {
 			return v, err
 		}
+
 		next, err := limits.Take(request)
 		if err == nil { // otherwise the cluster may still decide in time, and the request must not fail open
 			v = next

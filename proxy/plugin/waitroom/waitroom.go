@@ -18,15 +18,18 @@ import (
 
 const (
 	// MaxWaiting is the most requests that wait on one node, and MaxQueued the most that wait for one counter.
-	MaxWaiting, MaxQueued = 1 << 14, 1 << 12
-	// Units can come back before they are due, so the front of a queue asks at intervals that double from leastPause to
-	// mostPause. Most of those attempts are rejected in memory.
-	leastPause, mostPause = 10 * time.Millisecond, 200 * time.Millisecond
-	// lookEvery is the interval at which a waiter checks on its client.
-	lookEvery = 500 * time.Millisecond
+	MaxWaiting = 1 << 14
+	MaxQueued  = 1 << 12
+	// Units can come back before they are due, so the front of a queue asks at intervals that double from minBackoff to
+	// maxBackoff. Most of those attempts are rejected in memory.
+	minBackoff = 10 * time.Millisecond
+	maxBackoff = 200 * time.Millisecond
+	// clientCheckInterval is the interval at which a waiter checks on its client.
+	clientCheckInterval = 500 * time.Millisecond
 	// One request at a time can't keep up with a fast limit, because each may take a round trip. In a long queue, one
-	// request in frontShare asks at once, up to mostFront, if the counter is known to have units for them.
-	frontShare, mostFront = 8, 64
+	// request in frontShare asks at once, up to maxFront, if the counter is known to have units for them.
+	frontShare = 8
+	maxFront   = 64
 )
 
 // Limits decides requests. It must be safe for concurrent use.
@@ -67,8 +70,8 @@ type Room struct {
 	shares map[quota.ID]*share
 	// outlasting counts the requests in Outlast.
 	outlasting map[counterName]int
-	// ends is the latest time until which anything waits. It is zero unless the node is stopping.
-	ends time.Time
+	// stopsAt is the latest time until which anything waits. It is zero unless the node is stopping.
+	stopsAt time.Time
 }
 
 // New returns an empty Room. If turns is nil, the node doesn't take turns with others.
@@ -123,7 +126,8 @@ func (r *Room) TurnedAway() int64 { return r.turnedAway.Load() }
 func (r *Room) EndBy(t time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.ends = t
+
+	r.stopsAt = t
 	for _, q := range r.queues {
 		for _, w := range q.waiters {
 			r.shorten(w)
@@ -133,10 +137,10 @@ func (r *Room) EndBy(t time.Time) {
 	}
 }
 
-// shorten applies Room.ends to a waiter. The caller holds the lock.
+// shorten applies Room.stopsAt to a waiter. The caller holds the lock.
 func (r *Room) shorten(w *waiter) {
-	if !r.ends.IsZero() && r.ends.Before(w.deadline) {
-		w.deadline = r.ends
+	if !r.stopsAt.IsZero() && r.stopsAt.Before(w.deadline) {
+		w.deadline = r.stopsAt
 	}
 }
 
@@ -146,7 +150,7 @@ func (r *Room) Take(limits Limits, request *quota.Request, client Client) (quota
 	var counters []quota.Queue
 	if r.waiting.Load() > 0 || r.reporting.Load() {
 		counters = limits.Queues(request, nil)
-		if q, ok := r.ahead(counters); ok {
+		if q, ok := r.contendedCounter(counters); ok {
 			behind := quota.Verdict{
 				Reason: quota.Queued, RetryAfter: quota.RejectedForNow, ByCaller: true, By: q.Limit, Scope: q.Scope,
 			}
@@ -169,12 +173,13 @@ func allowsWait(v *quota.Verdict) bool {
 	return !v.Admitted && v.By != nil && v.By.Wait > 0 && !v.Insufficient && v.Reason != quota.ExceedsBurst
 }
 
-// ahead returns a counter of the request for which others are already waiting. It returns false if the request is bound to be
-// rejected anyway, because it would otherwise take the place of one that can be served.
-func (r *Room) ahead(counters []quota.Queue) (quota.Queue, bool) {
+// contendedCounter returns a counter of the request for which others are already waiting. It returns false if the
+// request is bound to be rejected anyway, because it would otherwise take the place of one that can be served.
+func (r *Room) contendedCounter(counters []quota.Queue) (quota.Queue, bool) {
 	if len(counters) == 0 || counters[0].InVain {
 		return quota.Queue{}, false
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, q := range counters {
@@ -231,48 +236,61 @@ func (r *Room) beginWait(request *quota.Request, client Client, v quota.Verdict)
 func (r *Room) wait(limits Limits, request *quota.Request, client Client, v quota.Verdict) (quota.Verdict, error) {
 	s := &visit{Room: r, limits: limits, request: request, client: client, verdict: v}
 	arrived := time.Now()
+
 	for allowsWait(&s.verdict) {
 		counter, ok := counterOf(limits.Queues(request, nil), s.verdict.By)
-		if !ok || !counter.Limit.IsBucket() && counter.Units > counter.Step { // no window could ever admit it
+		if !ok {
 			break
 		}
+		if !counter.Limit.IsBucket() && counter.Units > counter.Step { // no window could ever admit it
+			break
+		}
+
 		deadline := arrived.Add(time.Duration(counter.Limit.Wait) * time.Millisecond)
 		if s.hasAsked() && dueOf(&s.verdict).After(deadline) {
 			break
 		}
-		if mayWait, err := r.beginWait(request, client, s.verdict); !mayWait {
+		mayWait, err := r.beginWait(request, client, s.verdict)
+		if !mayWait {
 			return s.verdict, err
 		}
+
 		w := &waiter{units: counter.Units, deadline: deadline, wake: make(chan struct{}, 1)}
-		q := s.enter(counter, w)
+		q := s.enqueue(counter, w)
 		if q == nil {
 			break
 		}
-		moves, err := s.stay(q, w)
-		if err != nil || !moves {
+		movesOn, err := s.waitInQueue(q, w)
+		if err != nil || !movesOn {
 			return s.verdict, err
 		}
 	}
 	return s.verdict, nil
 }
 
-// enter adds a waiter to a counter's queue. It returns nil if the waiter can't be served in time, or if there is no room.
-func (s *visit) enter(counter quota.Queue, w *waiter) *queue {
+// enqueue adds a waiter to a counter's queue. It returns nil if the waiter can't be served in time, or if there is no
+// room.
+func (s *visit) enqueue(counter quota.Queue, w *waiter) *queue {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	q := s.queues[counter.Counter]
 	if q == nil {
 		q = &queue{front: 1}
 	}
 	q.Queue = counter
 	if s.hasAsked() && len(q.waiters) == 0 {
-		q.due, q.dueUnits = dueOf(&s.verdict), w.units
+		q.due = dueOf(&s.verdict)
+		q.dueUnits = w.units
 	}
+
 	if len(q.waiters) >= MaxQueued || s.waiting.Load() >= MaxWaiting {
 		s.turnedAway.Add(1)
 		return nil
 	}
-	s.queues[counter.Counter], q.waiters = q, append(q.waiters, w)
+
+	s.queues[counter.Counter] = q
+	q.waiters = append(q.waiters, w)
 	s.waiting.Add(1)
 	s.shorten(w)
 	s.dismissLate(q)
@@ -302,39 +320,44 @@ func (r *Room) dismissLate(q *queue) {
 	if q.due.IsZero() || len(q.waiters) == 0 {
 		return
 	}
-	first, ahead := q.waiters[0].units, uint64(0)
+
+	firstUnits := q.waiters[0].units
+	unitsAhead := uint64(0)
 	r.remove(q, func(w *waiter) bool {
 		if w.units < q.dueUnits && !q.Limit.IsBucket() { // it may fit into what the window has left
 			return false
 		}
-		steps := (max(ahead+w.units, first) - first) / q.Step
-		due := q.due.Add(time.Duration(min(steps, uint64(quota.MaxWaitMillis*time.Millisecond/q.Interval)+1)) * q.Interval)
+
+		steps := (max(unitsAhead+w.units, firstUnits) - firstUnits) / q.Step
+		maxSteps := uint64(quota.MaxWaitMillis*time.Millisecond/q.Interval) + 1
+		due := q.due.Add(time.Duration(min(steps, maxSteps)) * q.Interval)
 		if due.After(w.deadline) {
 			w.dismissed = max(time.Until(due), 1)
 			w.signal()
 			return true
 		}
-		ahead += w.units
+		unitsAhead += w.units
 		return false
 	})
 }
 
 // remove takes waiters out of a queue, and wakes those at its front. The caller holds the lock.
 func (r *Room) remove(q *queue, leaves func(*waiter) bool) {
-	stay := q.waiters[:0]
+	kept := q.waiters[:0]
 	for _, w := range q.waiters {
 		if !leaves(w) {
-			stay = append(stay, w)
+			kept = append(kept, w)
 		}
 	}
-	gone := len(q.waiters) - len(stay)
-	if gone == 0 {
+	removed := len(q.waiters) - len(kept)
+	if removed == 0 {
 		return
 	}
-	clear(q.waiters[len(stay):])
-	q.waiters = stay
-	r.waiting.Add(int64(-gone))
-	if len(stay) == 0 {
+
+	clear(q.waiters[len(kept):])
+	q.waiters = kept
+	r.waiting.Add(int64(-removed))
+	if len(kept) == 0 {
 		delete(r.queues, q.Counter)
 	}
 	q.wakeFront()
@@ -354,31 +377,39 @@ func (w *waiter) signal() {
 	}
 }
 
-// stay keeps a request in a queue until it has its verdict, or moves on because another limit has rejected it.
-func (s *visit) stay(q *queue, w *waiter) (moves bool, err error) {
-	limit, left := s.verdict.By, uint64(0)
-	defer func() { s.leave(q, w, left) }()
-	pause, backoff := time.Duration(0), leastPause
+// waitInQueue keeps a request in a queue until it has its verdict, or moves on because another limit has rejected it.
+func (s *visit) waitInQueue(q *queue, w *waiter) (movesOn bool, err error) {
+	limit := s.verdict.By
+	unitsLeft := uint64(0)
+	defer func() { s.dequeue(q, w, unitsLeft) }()
+
+	pause := time.Duration(0)
+	backoff := minBackoff
 	if s.hasAsked() {
 		pause = min(s.verdict.RetryAfter, backoff)
 	}
-	for ; ; backoff = min(2*backoff, mostPause) {
+
+	for ; ; backoff = min(2*backoff, maxBackoff) {
 		asks, err := s.awaitTurn(q, w, pause)
 		if !asks {
 			return false, err
 		}
+
 		v, err := s.limits.Take(s.request)
 		if err != nil { // the cluster may decide before the wait is over, and the request must not fail open
 			pause = backoff
 			continue
 		}
-		s.verdict, pause = v, min(v.RetryAfter, backoff)
+
+		s.verdict = v
+		pause = min(v.RetryAfter, backoff)
 		if v.Admitted {
 			counters := s.limits.Queues(s.request, nil)
 			s.admitted(counters, s.yields)
 			counter, _ := counterOf(counters, limit)
-			left = counter.Left
+			unitsLeft = counter.Left
 		}
+
 		if !allowsWait(&v) || v.By.Name() != limit.Name() {
 			return allowsWait(&v), nil
 		}
@@ -390,17 +421,22 @@ func (s *visit) stay(q *queue, w *waiter) (moves bool, err error) {
 func (s *visit) rejected(q *queue, w *waiter) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	q.front, q.due, q.dueUnits = 1, dueOf(&s.verdict), w.units
+
+	q.front = 1
+	q.due = dueOf(&s.verdict)
+	q.dueUnits = w.units
 	s.shares[q.Counter].rejected()
 	s.dismissLate(q)
 }
 
-// leave removes a waiter unless it was dismissed. The counter is known to have the given units left.
-func (r *Room) leave(q *queue, w *waiter, left uint64) {
+// dequeue removes a waiter unless it was dismissed. The counter is known to have the given units left.
+func (r *Room) dequeue(q *queue, w *waiter, left uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if left > 0 {
-		q.front = max(min(int(min(left/w.units, mostFront)), len(q.waiters)/frontShare), 1)
+		servable := int(min(left/w.units, maxFront))
+		q.front = max(min(servable, len(q.waiters)/frontShare), 1)
 	}
 	r.remove(q, func(other *waiter) bool { return other == w })
 }
@@ -409,13 +445,17 @@ func (r *Room) leave(q *queue, w *waiter, left uint64) {
 // again, because it was dismissed, its time is up or its client has left.
 func (s *visit) awaitTurn(q *queue, w *waiter, pause time.Duration) (asks bool, err error) {
 	begun := time.Now()
-	timer := time.NewTimer(lookEvery)
+	timer := time.NewTimer(clientCheckInterval)
 	defer timer.Stop()
+
 	for {
 		s.mu.Lock()
-		deadline, dismissed, inFront := w.deadline, w.dismissed, slices.Contains(q.waiters[:min(len(q.waiters), q.front)], w)
+		deadline := w.deadline
+		dismissed := w.dismissed
+		inFront := slices.Contains(q.waiters[:min(len(q.waiters), q.front)], w)
 		s.yields = s.shares[q.Counter].yields()
 		s.mu.Unlock()
+
 		if dismissed > 0 {
 			s.verdict.RetryAfter = dismissed
 			return false, nil
@@ -423,16 +463,18 @@ func (s *visit) awaitTurn(q *queue, w *waiter, pause time.Duration) (asks bool, 
 		if err := s.client.Check(); err != nil || !begun.Before(deadline) {
 			return false, err
 		}
+
 		wait := time.Until(deadline)
 		if inFront && s.yields {
-			wait = min(wait, yieldPause-time.Since(begun))
+			wait = min(wait, yieldTimeout-time.Since(begun))
 		} else if inFront {
 			wait = min(wait, pause-time.Since(begun))
 		}
 		if wait <= 0 { // at the front, even a request whose time is up asks once more
 			return inFront, nil
 		}
-		timer.Reset(min(wait, lookEvery))
+
+		timer.Reset(min(wait, clientCheckInterval))
 		select {
 		case <-w.wake:
 		case <-timer.C:

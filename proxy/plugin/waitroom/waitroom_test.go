@@ -263,7 +263,7 @@ func TestOutlastingIsBounded(t *testing.T) {
 		var wg sync.WaitGroup
 		for _, api := range append(slices.Repeat([]string{"busy"}, MaxQueued+3), "other") {
 			wg.Go(func() {
-				_, _ = room.Outlast(w, &quota.Request{API: api}, new(client), reserved, time.Now().Add(leastPause))
+				_, _ = room.Outlast(w, &quota.Request{API: api}, new(client), reserved, time.Now().Add(minBackoff))
 			})
 		}
 		synctest.Wait()
