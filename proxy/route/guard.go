@@ -29,9 +29,9 @@ const (
 func Foldable(path string) (f Folding) {
 	for i := 0; i < len(path); i++ {
 		switch c := path[i]; {
-		case c-'A' < 26 || c >= utf8.RuneSelf:
+		case 'A' <= c && c <= 'Z', c >= utf8.RuneSelf:
 			f |= FoldCase
-		case c == ';' || c == '/' && i > 0 && path[i-1] == '/':
+		case c == ';', c == '/' && i > 0 && path[i-1] == '/':
 			f |= FoldSeparators
 		}
 	}
@@ -56,8 +56,11 @@ func (f Folding) append(dst []byte, path string) []byte {
 	inParameter := false
 	for _, r := range path {
 		if f&FoldSeparators != 0 {
-			inParameter = r == ';' || inParameter && r != '/'
-			if inParameter || r == '/' && len(dst) > 0 && dst[len(dst)-1] == '/' {
+			inParameter = r == ';' || (inParameter && r != '/')
+			if inParameter {
+				continue
+			}
+			if r == '/' && len(dst) > 0 && dst[len(dst)-1] == '/' { // a repeated slash
 				continue
 			}
 		}
@@ -96,32 +99,41 @@ func (v *views) addFolded(cache foldCache) {
 	if len(entries) < 2 {
 		return
 	}
+
 	for _, e := range entries {
 		v.changes |= e.pattern.foldable()
 	}
+
 	v.folded = &[FoldAll + 1]view{{index: v.exact}}
 	for f := FoldCase; f <= FoldAll; f++ {
 		if f&v.changes != f {
 			v.folded[f] = v.folded[f&v.changes]
 			continue
 		}
-		list := slices.Clone(entries)
-		for i := range list {
-			list[i].pattern = cache.fold(list[i].pattern, f)
-		}
-		first, merged := map[shape]int{}, map[int]int{}
-		list = slices.DeleteFunc(withoutWorseFits(list), func(e entry) bool {
-			k := e.pattern.shape()
-			other, twice := first[k]
-			if twice {
-				merged[e.index] = other
-			} else {
-				first[k] = e.index
-			}
-			return twice
-		})
-		v.folded[f] = view{newIndex(list, true), merged}
+		v.folded[f] = newView(entries, f, cache)
 	}
+}
+
+// newView indexes the folded patterns of entries, and merges those that become equal.
+func newView(entries []entry, f Folding, cache foldCache) view {
+	list := slices.Clone(entries)
+	for i := range list {
+		list[i].pattern = cache.fold(list[i].pattern, f)
+	}
+
+	first := map[shape]int{}
+	merged := map[int]int{}
+	list = slices.DeleteFunc(withoutWorseFits(list), func(e entry) bool {
+		k := e.pattern.shape()
+		other, duplicate := first[k]
+		if duplicate {
+			merged[e.index] = other
+		} else {
+			first[k] = e.index
+		}
+		return duplicate
+	})
+	return view{newIndex(list, true), merged}
 }
 
 // Ambiguous reports whether a route other than the one that Find returned would win if letter case, ";"
@@ -131,6 +143,7 @@ func (t *Table) Ambiguous(method, path string, found int) (ambiguous bool) {
 	if v == nil || v.folded == nil {
 		return false
 	}
+
 	// Each combination needs a lookup, because a backend may ignore only one of the two. For example,
 	// /a;.JSON matches /*.json only if the semicolon is kept.
 	relevant := v.changes | Foldable(path)
@@ -138,11 +151,12 @@ func (t *Table) Ambiguous(method, path string, found int) (ambiguous bool) {
 		if f&relevant != f {
 			continue
 		}
-		in := &v.folded[f]
+
+		view := &v.folded[f]
 		f.With(path, func(folded string) {
-			if at := in.find(folded); at != none && in.entries[at].index != found {
-				representative, ok := in.merged[found]
-				ambiguous = !ok || representative != in.entries[at].index
+			if at := view.find(folded); at != none && view.entries[at].index != found {
+				representative, ok := view.merged[found]
+				ambiguous = !ok || representative != view.entries[at].index
 			}
 		})
 	}
@@ -219,6 +233,7 @@ func (p *Pattern) fold(f Folding) *Pattern {
 	if p.literal {
 		q.text = f.Apply(p.text)
 	}
+
 	for start, end := nextToken(p.text, 0); start < end; start, end = nextToken(p.text, end) {
 		if s, ok := foldSegment(p.text[start:end], f); ok {
 			q.segments = append(q.segments, s)
@@ -232,10 +247,11 @@ func foldSegment(token string, f Folding) (segment, bool) {
 	if token == "**" {
 		return segment{kind: kindRest}, true
 	}
+
 	parts, _ := splitParts(token, 0)
 	var kept []part
 	for _, p := range parts {
-		last := p.kind == partText && f&FoldSeparators != 0 && strings.Contains(p.text, ";")
+		startsParameter := p.kind == partText && f&FoldSeparators != 0 && strings.Contains(p.text, ";")
 		switch {
 		case p.kind == partText:
 			p.text = f.Apply(p.text)
@@ -247,10 +263,11 @@ func foldSegment(token string, f Folding) (segment, bool) {
 		if p.kind != partText || p.text != "" {
 			kept = append(kept, p)
 		}
-		if last {
+		if startsParameter {
 			break
 		}
 	}
+
 	s, err := newSegment(kept)
 	if err != nil { // the folded regex is too large, so assume that it matches
 		return segment{kind: kindAny, text: "*"}, true
@@ -264,6 +281,7 @@ func foldRegex(re *syntax.Regexp) *syntax.Regexp {
 	for i, sub := range re.Sub {
 		re.Sub[i] = foldRegex(sub)
 	}
+
 	switch re.Op {
 	case syntax.OpLiteral:
 		re.Flags &^= syntax.FoldCase

@@ -25,6 +25,7 @@ func (p *Pattern) match(path string, tokens []string) bool {
 	if p.rest {
 		return p.slashMatches(path) && p.matchRest(path, tokens)
 	}
+
 	end := 0
 	for i := range p.segments {
 		var start int
@@ -34,6 +35,7 @@ func (p *Pattern) match(path string, tokens []string) bool {
 			// match /a/ but not /a.
 			return p.lastStar && i == len(p.segments)-1 && endsWithSlash(path)
 		}
+
 		token := path[start:end]
 		if !p.segments[i].match(token, false) {
 			return false
@@ -42,6 +44,7 @@ func (p *Pattern) match(path string, tokens []string) bool {
 			tokens[i] = token
 		}
 	}
+
 	if start, end := nextToken(path, end); start < end {
 		return false
 	}
@@ -59,9 +62,12 @@ func (p *Pattern) slashMatches(path string) bool {
 // On a mismatch it only backtracks to the last "**", because extending an earlier one could not produce a new
 // match. The cost is therefore at most tokens times segments, however many "**" there are.
 func (p *Pattern) matchRest(path string, tokens []string) bool {
-	at, end := 0, 0     // the next segment, and the end of the last token
-	rest, held := -1, 0 // the segment after the last "**", and the end of its match
+	at := 0         // the next segment
+	end := 0        // the end of the last token
+	afterRest := -1 // the segment after the last "**"
+	restEnd := 0    // the end of that "**"'s match
 	last := len(p.segments) - 1
+
 	for start, stop := nextToken(path, end); start < stop; start, stop = nextToken(path, end) {
 		switch {
 		case at <= last && p.segments[at].kind == kindRest:
@@ -69,53 +75,60 @@ func (p *Pattern) matchRest(path string, tokens []string) bool {
 				return true
 			}
 			at++
-			rest, held = at, end
+			afterRest = at
+			restEnd = end
 		case at <= last && p.segments[at].match(path[start:stop], false):
 			if tokens != nil {
 				tokens[at] = path[start:stop]
 			}
-			at, end = at+1, stop
-		case rest < 0:
+			at++
+			end = stop
+		case afterRest < 0:
 			return false
 		default:
-			_, held = nextToken(path, held)
-			at, end = rest, held
+			_, restEnd = nextToken(path, restEnd)
+			at = afterRest
+			end = restEnd
 		}
 	}
+
 	for at <= last && p.segments[at].kind == kindRest {
 		at++
 	}
 	return at > last
 }
 
-// inline is how many nodes a list holds without allocating.
-const inline = 32
+// inlineNodes is how many nodes a list holds without allocating.
+const inlineNodes = 32
 
-// list is a list of nodes. It embeds its array, because storing a slice of a local array in a struct would move
+// nodeList is a list of nodes. It embeds its array, because storing a slice of a local array in a struct would move
 // that array to the heap.
-type list struct {
-	n    int
-	few  [inline]int32
-	many []int32 // the overflow from few
+type nodeList struct {
+	n        int
+	array    [inlineNodes]int32
+	overflow []int32 // the nodes that don't fit into the array
 }
 
-func (l *list) add(at int32) {
-	if l.n < inline {
-		l.few[l.n] = at
+func (l *nodeList) add(at int32) {
+	if l.n < inlineNodes {
+		l.array[l.n] = at
 	} else {
-		l.many = append(l.many, at)
+		l.overflow = append(l.overflow, at)
 	}
 	l.n++
 }
 
-func (l *list) get(i int) int32 {
-	if i < inline {
-		return l.few[i]
+func (l *nodeList) get(i int) int32 {
+	if i < inlineNodes {
+		return l.array[i]
 	}
-	return l.many[i-inline]
+	return l.overflow[i-inlineNodes]
 }
 
-func (l *list) clear() { l.n, l.many = 0, l.many[:0] }
+func (l *nodeList) clear() {
+	l.n = 0
+	l.overflow = l.overflow[:0]
+}
 
 // search walks all branches of the trie in parallel, one token at a time. No node sees a token twice, so the
 // cost is at most tokens times nodes for any set of patterns.
@@ -123,10 +136,10 @@ type search struct {
 	ix *index
 	// fronts[next] collects the nodes reached after the current token, and the other list holds the nodes
 	// reached before that token. There are no duplicates, because each node has only one incoming edge.
-	fronts [2]list
+	fronts [2]nodeList
 	next   int
 	// rests holds the "**" nodes reached so far, which stay active.
-	rests list
+	rests nodeList
 	// seen is a bitmap of the nodes in rests. It is used once there are too many of them for a linear search.
 	seen []uint64
 	best found
@@ -140,15 +153,16 @@ func (ix *index) find(path string) int32 {
 			return at
 		}
 	}
-	tokens, plain := survey(path)
+
+	tokens, plain := countTokens(path)
 	s := search{ix: ix, best: foundNothing}
 	s.run(path, tokens, plain)
 	// /** is not in the trie, because it matches everything and always ranks last.
 	return min(ix.best(s.best), ix.catchAll)
 }
 
-// survey counts the tokens and checks that the path has no Java line terminators.
-func survey(path string) (tokens int32, plain bool) {
+// countTokens counts the tokens and checks that the path has no Java line terminators.
+func countTokens(path string) (tokens int32, plain bool) {
 	plain = true
 	before := byte('/')
 	for i := 0; i < len(path); i++ {
@@ -171,6 +185,7 @@ func (s *search) run(path string, left int32, plain bool) {
 		start, end = nextToken(path, end)
 		token := path[start:end]
 		left--
+
 		front := &s.fronts[s.next]
 		s.next = 1 - s.next
 		s.fronts[s.next].clear()
@@ -185,6 +200,7 @@ func (s *search) run(path string, left int32, plain bool) {
 	if left > 0 {
 		return
 	}
+
 	slash := 0
 	if endsWithSlash(path) {
 		slash = 1
@@ -198,9 +214,10 @@ func (s *search) run(path string, left int32, plain bool) {
 // step follows a node's edges for one token. The left argument is the number of tokens that remain after this
 // one.
 func (s *search) step(n *node, token string, left int32, plain bool) {
-	if left < n.kidMin || left > n.kidMax {
+	if left < n.childMin || left > n.childMax {
 		return
 	}
+
 	if n.literals != nil {
 		if to := n.literals[token]; to != 0 {
 			s.enter(to, left)
@@ -226,9 +243,10 @@ func (s *search) enter(at, left int32) {
 	if n.rest == 0 {
 		return
 	}
+
 	rest := &s.ix.nodes[n.rest]
 	s.best.merge(rest.accept[0]) // matches whatever follows
-	if left > rest.kidMin && !s.reached(n.rest) {
+	if left > rest.childMin && !s.reached(n.rest) {
 		s.rests.add(n.rest)
 	}
 }
@@ -241,16 +259,19 @@ func (s *search) reached(at int32) bool {
 				return true
 			}
 		}
-		if s.rests.n < inline {
+		if s.rests.n < inlineNodes {
 			return false
 		}
+
 		s.seen = make([]uint64, len(s.ix.nodes)/64+1)
 		for i := range s.rests.n {
 			r := s.rests.get(i)
 			s.seen[r/64] |= 1 << (r % 64)
 		}
 	}
-	word, bit := &s.seen[at/64], uint64(1)<<(at%64)
+
+	word := &s.seen[at/64]
+	bit := uint64(1) << (at % 64)
 	old := *word&bit != 0
 	*word |= bit
 	return old

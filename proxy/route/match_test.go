@@ -145,7 +145,7 @@ func FuzzFindAsSlowFind(f *testing.F) {
 func TestFindWithManyBranches(t *testing.T) {
 	var rests, globs []Route
 	var names []string
-	for i := range 3 * inline {
+	for i := range 3 * inlineNodes {
 		name := "s" + strings.Repeat("x", i)
 		names = append(names, name)
 		rests = append(rests, Route{"GET", "/**/" + name + "/**/end/{x}/" + name, i})

@@ -23,12 +23,14 @@ func Overlaps(routes []Route) []Overlap {
 	for _, r := range routes {
 		if p, err := Compile(r.Pattern); err == nil {
 			c := &contender{Route: r, pattern: p, shape: p.shape()}
-			all, changes = append(all, c), changes|p.foldable()
+			all = append(all, c)
+			changes |= p.foldable()
 			if r.Method == "HEAD" {
 				o.heads[c.shape] = true
 			}
 		}
 	}
+
 	cache := foldCache{}
 	for _, f := range slices.Compact([]Folding{FoldCase, FoldCase | changes}) {
 		root := &branch{}
@@ -41,6 +43,7 @@ func Overlaps(routes []Route) []Overlap {
 		}
 		o.walk(root, root)
 	}
+
 	return slices.SortedFunc(maps.Keys(o.found), func(a, b Overlap) int {
 		return cmp.Or(cmp.Compare(a.Winner, b.Winner), cmp.Compare(a.Loser, b.Loser))
 	})
@@ -108,17 +111,20 @@ func (o *overlaps) walk(a, b *branch) {
 	if a == nil || b == nil {
 		return
 	}
+
 	o.compare(a.ends, b.ends)
 	if len(a.rests) > 0 {
 		o.compareBelow(a.rests, b)
 	}
-	few, many := a, b
-	if len(few.literals) > len(many.literals) {
-		few, many = many, few
+
+	smaller, larger := a, b
+	if len(smaller.literals) > len(larger.literals) {
+		smaller, larger = larger, smaller
 	}
-	for text := range few.literals {
+	for text := range smaller.literals {
 		o.walk(a.literals[text], b.literals[text])
 	}
+
 	if a.wild != nil {
 		for _, child := range b.literals {
 			o.walk(a.wild, child)
@@ -208,6 +214,7 @@ func (o *overlaps) intersect(a, b []segment) bool {
 		}
 		a, b = a[:len(a)-1], b[:len(b)-1]
 	}
+
 	isRest := func(s segment) bool { return s.kind == kindRest }
 	if !slices.ContainsFunc(a, isRest) {
 		a, b = b, a
@@ -218,6 +225,7 @@ func (o *overlaps) intersect(a, b []segment) bool {
 	case slices.ContainsFunc(b, isRest):
 		return true // each can absorb what the other requires
 	}
+
 	// Now a starts and ends with "**", so its other segments must occur in b in the same order.
 	for i := range a {
 		if a[i].kind == kindRest {
@@ -248,6 +256,7 @@ func (o *overlaps) shareToken(a, b *segment) bool {
 		return (strings.HasPrefix(a.prefix, b.prefix) || strings.HasPrefix(b.prefix, a.prefix)) &&
 			(strings.HasSuffix(a.suffix, b.suffix) || strings.HasSuffix(b.suffix, a.suffix))
 	}
+
 	p, q := o.program(a), o.program(b)
 	return p == nil || q == nil || shareString(p, q)
 }
@@ -260,6 +269,7 @@ func (o *overlaps) program(s *segment) *syntax.Prog {
 	if s.kind == kindGlob {
 		expr = globToRegex.Replace(regexp.QuoteMeta(expr))
 	}
+
 	p, ok := o.programs[expr]
 	if !ok {
 		if tree, err := syntax.Parse(expr, syntax.Perl); err == nil {
@@ -282,6 +292,7 @@ func shareString(p, q *syntax.Prog) bool {
 			continue
 		}
 		seen[at] = true
+
 		a, b := &p.Inst[at.p], &q.Inst[at.q]
 		switch {
 		case a.Op == syntax.InstMatch && b.Op == syntax.InstMatch:

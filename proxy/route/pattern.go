@@ -48,6 +48,7 @@ func compile(pattern string) (*Pattern, error) {
 	if err := checkText(pattern); err != nil {
 		return nil, err
 	}
+
 	p := &Pattern{text: pattern, weight: weigh(pattern), literal: true}
 	names := make(map[string]bool)
 	for start, end := nextToken(pattern, 0); start < end; start, end = nextToken(pattern, end) {
@@ -61,6 +62,7 @@ func compile(pattern string) (*Pattern, error) {
 			}
 			names[v.name] = true
 		}
+
 		p.literal = p.literal && s.kind == kindLiteral
 		p.restLast = s.kind == kindRest
 		p.rest = p.rest || p.restLast
@@ -77,6 +79,7 @@ func checkText(pattern string) error {
 	if pattern[0] != '/' {
 		return fmt.Errorf(`does not start with "/": write %q`, "/"+pattern)
 	}
+
 	for i, r := range pattern {
 		if r == utf8.RuneError {
 			if _, width := utf8.DecodeRuneInString(pattern[i:]); width == 1 {
@@ -93,7 +96,7 @@ func checkText(pattern string) error {
 // isControl includes the Unicode line and paragraph separators, because Java treats them as line terminators,
 // which wildcards don't match.
 func isControl(r rune) bool {
-	return r < 0x20 || r >= 0x7f && r < 0xa0 || r == 0x2028 || r == 0x2029
+	return r < 0x20 || (r >= 0x7f && r < 0xa0) || r == 0x2028 || r == 0x2029
 }
 
 // String returns the pattern's source text.
@@ -146,12 +149,13 @@ func parseSegment(token string, at int) (segment, error) {
 func splitParts(token string, at int) ([]part, error) {
 	var parts []part
 	var ends []int
-	text := 0
+	textStart := 0
 	flush := func(i int) {
-		if text < i {
-			parts = append(parts, part{kind: partText, text: token[text:i]})
+		if textStart < i {
+			parts = append(parts, part{kind: partText, text: token[textStart:i]})
 		}
 	}
+
 	for i := 0; i < len(token); i++ {
 		var next part
 		end := i
@@ -163,7 +167,8 @@ func splitParts(token string, at int) ([]part, error) {
 		case '*':
 			next = part{kind: partStar}
 		case '}':
-			return nil, fmt.Errorf(`unmatched "}" at byte %d: variables are {name} or {name:regex}, and a brace inside a regex is \x7B or \x7D`, at+i)
+			return nil, fmt.Errorf(`unmatched "}" at byte %d: variables are {name} or {name:regex}, `+
+				`and a brace inside a regex is \x7B or \x7D`, at+i)
 		case '{':
 			if ends == nil {
 				ends = variableEnds(token)
@@ -178,10 +183,13 @@ func splitParts(token string, at int) ([]part, error) {
 			}
 			next = v
 		}
+
 		flush(i)
 		parts = append(parts, next)
-		i, text = end, end+1
+		i = end
+		textStart = end + 1
 	}
+
 	flush(len(token))
 	return parts, nil
 }
@@ -190,7 +198,8 @@ func unclosed(rest string, at int) error {
 	if strings.HasPrefix(rest, "{}") {
 		return fmt.Errorf("the variable at byte %d has no name: write {name}", at)
 	}
-	return fmt.Errorf(`"{" at byte %d is not closed within its segment: write {name} or {name:regex}; a variable never spans a "/", so its regex must not contain one, even as [^/]`, at)
+	return fmt.Errorf(`"{" at byte %d is not closed within its segment: write {name} or {name:regex}; `+
+		`a variable never spans a "/", so its regex must not contain one, even as [^/]`, at)
 }
 
 // parseVariable parses the text between a variable's braces.
@@ -202,10 +211,12 @@ func parseVariable(body string) (part, error) {
 	case strings.ContainsAny(name, `*?{}\`):
 		// Spring accepts any name, but these are probably typos. {*name} is syntax from its newer PathPattern,
 		// where it spans segments.
-		return part{}, fmt.Errorf(`the variable name %q contains one of * ? { } \: write "**" for any number of segments, or {name:regex} for a regex`, name)
+		return part{}, fmt.Errorf(`the variable name %q contains one of * ? { } \: `+
+			`write "**" for any number of segments, or {name:regex} for a regex`, name)
 	case !hasRegex, expr == ".*":
 		return part{kind: partVariable, name: name}, nil
 	}
+
 	if err := checkRegex(expr); err != nil {
 		return part{}, fmt.Errorf("the regex of {%s}: %w", name, err)
 	}
@@ -250,7 +261,8 @@ func bodyEnd(token string, p int, ends []int) int {
 	return -1
 }
 
-var errNoRepeat = errors.New(`"{" does not start a valid repetition: write x{2}, x{2,} or x{2,3}, or \x7B for a literal brace`)
+var errNoRepeat = errors.New(`"{" does not start a valid repetition: ` +
+	`write x{2}, x{2,} or x{2,3}, or \x7B for a literal brace`)
 
 // weight holds the counts that Spring uses to rank a pattern. Like Spring, it also counts braces and stars
 // inside a regex, so {year:\d{4}} counts as two variables.
@@ -267,6 +279,7 @@ type weight struct {
 func weigh(pattern string) weight {
 	w := weight{catchAll: pattern == "/**"}
 	w.prefix = !w.catchAll && strings.HasSuffix(pattern, "/**")
+
 	for i := 0; i < len(pattern); i++ {
 		switch pattern[i] {
 		case '{':
@@ -283,6 +296,7 @@ func weigh(pattern string) weight {
 			}
 		}
 	}
+
 	w.length = spelledLength(pattern)
 	return w
 }
@@ -318,8 +332,8 @@ func unitsAt(s string, i int) int {
 
 func (w weight) total() int { return w.variables + w.singles + 2*w.doubles }
 
-// rank sorts false before true.
-func rank(a, b bool) int {
+// compareBool sorts false before true.
+func compareBool(a, b bool) int {
 	switch {
 	case a == b:
 		return 0
@@ -340,7 +354,7 @@ func rank(a, b bool) int {
 // /**/{d}. Sorting therefore cannot find the best match, and the index tracks the three kinds separately.
 func compareWeight(a, b *Pattern) int {
 	return cmp.Or(
-		rank(a.weight.catchAll, b.weight.catchAll),
+		compareBool(a.weight.catchAll, b.weight.catchAll),
 		cmp.Compare(a.weight.total(), b.weight.total()),
 		cmp.Compare(b.weight.length, a.weight.length),
 		cmp.Compare(a.weight.singles, b.weight.singles),

@@ -88,9 +88,9 @@ func TestCompileAccepts(t *testing.T) {
 func compare(a, b *Pattern, path string) int {
 	switch {
 	case a.weight.catchAll || b.weight.catchAll:
-		return rank(a.weight.catchAll, b.weight.catchAll)
+		return compareBool(a.weight.catchAll, b.weight.catchAll)
 	case a.text == path || b.text == path:
-		return rank(b.text == path, a.text == path)
+		return compareBool(b.text == path, a.text == path)
 	case a.weight.prefix && b.weight.prefix:
 		return comparePrefix(a, b)
 	case a.weight.prefix && b.weight.doubles == 0:

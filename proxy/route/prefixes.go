@@ -31,9 +31,11 @@ func (p *Prefixes) Add(path string, index int) bool {
 	if p.nodes == nil {
 		p.nodes = []prefixNode{{}}
 	}
-	at, above := 0, false
+
+	at := 0
+	hasAncestor := false
 	for start, end := nextToken(path, 0); start < end; start, end = nextToken(path, end) {
-		above = above || p.nodes[at].index != 0
+		hasAncestor = hasAncestor || p.nodes[at].index != 0
 		next := p.nodes[at].next[path[start:end]]
 		if next == 0 {
 			next = len(p.nodes)
@@ -45,11 +47,12 @@ func (p *Prefixes) Add(path string, index int) bool {
 		}
 		at = next
 	}
+
 	if p.nodes[at].index != 0 {
 		return false
 	}
 	p.nodes[at].index = index + 1
-	p.nested = p.nested || above || p.nodes[at].next != nil
+	p.nested = p.nested || hasAncestor || p.nodes[at].next != nil
 	return true
 }
 
@@ -58,17 +61,21 @@ func (p *Prefixes) Find(path string) (found Prefix, ok bool) {
 	for at, end := 0, 0; len(p.nodes) > 0; {
 		n := &p.nodes[at]
 		if n.index != 0 {
-			found.Index, found.Length, ok = n.index-1, end, true
+			found.Index = n.index - 1
+			found.Length = end
+			ok = true
 		}
 		if n.next == nil {
 			break
 		}
+
 		start, stop := nextToken(path, end)
 		token := path[start:stop]
 		if start > end+1 || strings.IndexByte(token, ';') >= 0 {
 			found.Unclear = p.nested
 			break
 		}
+
 		at = n.next[token]
 		if at == 0 {
 			break

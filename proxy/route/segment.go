@@ -61,6 +61,7 @@ func newSegment(parts []part) (segment, error) {
 		}
 		s.kind = max(s.kind, kindGlob)
 	}
+
 	s.text = b.String()
 	if s.text == "*" && s.kind == kindGlob {
 		s.kind = kindAny
@@ -77,6 +78,7 @@ func (s *segment) bindVariables(parts []part) error {
 		s.variables = []variable{{name: parts[0].name}}
 		return nil
 	}
+
 	named := false
 	for _, p := range parts {
 		named = named || p.name != ""
@@ -84,6 +86,7 @@ func (s *segment) bindVariables(parts []part) error {
 	if !named {
 		return nil
 	}
+
 	var err error
 	s.re, s.variables, err = joinRegex(parts)
 	if s.kind == kindRegex && err == nil {
@@ -112,6 +115,7 @@ func (s *segment) bind(token string, into map[string]string) {
 	if len(s.variables) == 0 {
 		return
 	}
+
 	groups := []string{token}
 	if s.re != nil {
 		groups = s.re.FindStringSubmatch(token)
@@ -125,39 +129,49 @@ func matchGlob(s *segment, token string) bool {
 	if !strings.HasPrefix(token, s.prefix) || !strings.HasSuffix(token, s.suffix) {
 		return false
 	}
+
 	glob := s.text
-	g, t := len(s.prefix), len(s.prefix)
-	star, held := -1, 0 // the position after the last star, and the end of its match
+	g := len(s.prefix)
+	t := len(s.prefix)
+	afterStar := -1 // the position in the glob after the last star
+	starEnd := 0    // the end of that star's match in the token
+
 	for t < len(token) {
 		if g < len(glob) {
 			switch c := glob[g]; c {
 			case '*':
 				g++
-				star, held = g, t
+				afterStar = g
+				starEnd = t
 				continue
 			case '?':
 				if n := charLen(token[t:]); n > 0 {
-					g, t = g+1, t+n
+					g++
+					t += n
 					continue
 				}
 			default:
 				if token[t] == c {
-					g, t = g+1, t+1
+					g++
+					t++
 					continue
 				}
 			}
 		}
-		if star < 0 {
+
+		if afterStar < 0 {
 			return false
 		}
 		// Only the last star needs to backtrack, because an earlier one would repeat the same attempts.
-		n := charLen(token[held:])
+		n := charLen(token[starEnd:])
 		if n == 0 {
 			return false
 		}
-		held += n
-		g, t = star, held
+		starEnd += n
+		g = afterStar
+		t = starEnd
 	}
+
 	for g < len(glob) && glob[g] == '*' {
 		g++
 	}
@@ -222,33 +236,39 @@ func regexError(err error) error {
 		return err
 	}
 	if bad.Code == syntax.ErrTrailingBackslash {
-		return fmt.Errorf(`%s: the variable ends at the first possible "}", so write \x7B and \x7D for braces in the regex`, bad.Code)
+		return fmt.Errorf(`%s: the variable ends at the first possible "}", `+
+			`so write \x7B and \x7D for braces in the regex`, bad.Code)
 	}
-	return fmt.Errorf("%s: `%s` (RE2 syntax: no look-around, back-references or possessive quantifiers)", bad.Code, bad.Expr)
+	return fmt.Errorf("%s: `%s` (RE2 syntax: no look-around, back-references or possessive quantifiers)",
+		bad.Code, bad.Expr)
 }
 
 // checkJavaism rejects syntax that Java and RE2 interpret differently, or that Java rejects and RE2 treats as a
 // literal.
 func checkJavaism(expr string) error {
-	class := false // inside […]
-	first := 0     // the position at which "]" is a literal
+	inClass := false // inside […]
+	first := 0       // the position at which "]" is a literal
+
 	for i := 0; i < len(expr); i++ {
 		rest := expr[i:]
 		switch {
 		case rest[0] == '\\':
-			i += escapeLen(rest, class) - 1
-		case class && rest[0] == '[':
-			return errors.New(`"[" inside a character class: Java joins the two classes, RE2 does not; write \[ for the character, or one class`)
-		case class && strings.HasPrefix(rest, "&&"):
+			i += escapeLen(rest, inClass) - 1
+		case inClass && rest[0] == '[':
+			return errors.New(`"[" inside a character class: Java joins the two classes, RE2 does not; ` +
+				`write \[ for the character, or one class`)
+		case inClass && strings.HasPrefix(rest, "&&"):
 			return errors.New(`"&&" inside a character class: Java intersects there, RE2 does not; spell the class out`)
-		case class:
-			class = rest[0] != ']' || i == first
+		case inClass:
+			inClass = rest[0] != ']' || i == first
 		case rest[0] == '[':
-			class, first = true, i+1
+			inClass = true
+			first = i + 1
 			if strings.HasPrefix(rest, "[^") {
-				i, first = i+1, i+2
+				i++
+				first++
 			}
-		case strings.HasPrefix(rest, "(?") && strings.Contains(flags(rest[2:]), "U"):
+		case strings.HasPrefix(rest, "(?") && strings.Contains(leadingFlags(rest[2:]), "U"):
 			return errors.New(`the "U" flag means Unicode classes in Java and lazy matching in RE2: remove it`)
 		case rest[0] == '{':
 			n := RepeatLen(rest)
@@ -262,11 +282,11 @@ func checkJavaism(expr string) error {
 }
 
 // escapeLen returns the length of the escape sequence at the start of s.
-func escapeLen(s string, class bool) int {
+func escapeLen(s string, inClass bool) int {
 	switch {
 	case len(s) < 2:
 		return 1
-	case s[1] == 'Q' && !class:
+	case s[1] == 'Q' && !inClass:
 		if end := strings.Index(s, `\E`); end >= 0 {
 			return end + 2
 		}
@@ -280,9 +300,9 @@ func escapeLen(s string, class bool) int {
 	return 2
 }
 
-func flags(s string) string {
+func leadingFlags(s string) string {
 	i := 0
-	for i < len(s) && (s[i] >= 'a' && s[i] <= 'z' || s[i] >= 'A' && s[i] <= 'Z') {
+	for i < len(s) && ((s[i] >= 'a' && s[i] <= 'z') || (s[i] >= 'A' && s[i] <= 'Z')) {
 		i++
 	}
 	if i < len(s) && (s[i] == ')' || s[i] == ':' || s[i] == '-') {
@@ -300,6 +320,7 @@ func RepeatLen(s string) int {
 		}
 		return i
 	}
+
 	i := digits(1)
 	if i == 1 {
 		return 0
@@ -319,6 +340,7 @@ func joinRegex(parts []part) (*regexp.Regexp, []variable, error) {
 	var b strings.Builder
 	var variables []variable
 	group := 1
+
 	b.WriteString(`\A`)
 	for _, p := range parts {
 		switch p.kind {
@@ -344,6 +366,7 @@ func joinRegex(parts []part) (*regexp.Regexp, []variable, error) {
 			group += 1 + groups
 		}
 	}
+
 	b.WriteString(`\z`)
 	re, err := compileBounded(b.String())
 	return re, variables, err
@@ -369,8 +392,10 @@ func compileBounded(expr string) (*regexp.Regexp, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if n := len(program.Inst); n > maxRegexSize {
-		return nil, fmt.Errorf("a segment's regexes compile to %d instructions, but the limit is %d: use smaller repetitions", n, maxRegexSize)
+		return nil, fmt.Errorf("a segment's regexes compile to %d instructions, but the limit is %d: "+
+			"use smaller repetitions", n, maxRegexSize)
 	}
 	return regexp.Compile(expr)
 }

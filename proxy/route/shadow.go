@@ -19,9 +19,12 @@ func Shadowed(routes []Route) map[int]int {
 			methods[r.Method] = append(methods[r.Method], entry{pattern: p, index: r.Index})
 		}
 	}
+
 	shadowed := map[int]int{}
 	for method := range methods {
-		list := slices.CompactFunc(methods.serving(method, false), func(a, b entry) bool { return a.pattern.text == b.pattern.text })
+		list := slices.CompactFunc(methods.serving(method, false), func(a, b entry) bool {
+			return a.pattern.text == b.pattern.text
+		})
 		r := newRivals(newIndex(list, false))
 		for position, e := range list {
 			at := r.find(e.pattern.Sample())
@@ -53,6 +56,7 @@ func newRivals(ix *index) *rivals {
 			r.lastPlain = int32(position)
 		}
 	}
+
 	heaviest := int32(-1)
 	for _, position := range ix.prefixes {
 		r.heaviest[position] = heaviest
@@ -84,20 +88,19 @@ func (r *rivals) alwaysBeats(q, p int32) bool {
 
 // covers reports whether q matches every path that p does. It returns false when in doubt.
 func (q *Pattern) covers(p *Pattern) bool {
-	switch {
-	case q.restLast:
-	case p.restLast || endsWithSlash(q.text) != endsWithSlash(p.text):
+	if !q.restLast && (p.restLast || endsWithSlash(q.text) != endsWithSlash(p.text)) {
 		return false
 	}
+
 	if p.lastStar && !p.rest { // p also matches the empty string after a trailing slash
 		last := len(p.segments) - 1
-		switch {
-		case q.restLast && coversAll(q.segments, p.segments[:last]):
-		case q.lastStar && !q.rest:
-		default:
+		coveredByRest := q.restLast && coversAll(q.segments, p.segments[:last])
+		coveredByStar := q.lastStar && !q.rest
+		if !coveredByRest && !coveredByStar {
 			return false
 		}
 	}
+
 	return coversAll(q.segments, p.segments)
 }
 
@@ -145,6 +148,7 @@ func (p *Pattern) SampleWith(word string, depth int) string {
 			b.WriteString(strings.Repeat("/"+word, depth))
 			continue
 		}
+
 		b.WriteByte('/')
 		switch s.kind {
 		case kindLiteral:
@@ -157,6 +161,7 @@ func (p *Pattern) SampleWith(word string, depth int) string {
 			b.WriteString(strings.NewReplacer("*", word, "?", "q").Replace(s.text))
 		}
 	}
+
 	if b.Len() == 0 || endsWithSlash(p.text) {
 		b.WriteByte('/')
 	}

@@ -37,18 +37,23 @@ func NewTable(routes []Route) (*Table, error) { return newTable(routes, false) }
 // Table.Ambiguous detects the remaining spellings.
 func NewGuardedTable(routes []Route) (*Table, error) { return newTable(routes, true) }
 
-func newTable(routes []Route, guarded bool) (*Table, error) {
+// compileRoutes returns the routes' entries by method, and their patterns by Index.
+func compileRoutes(routes []Route) (byMethod, map[int]*Pattern, error) {
 	type key struct{ method, pattern string }
 	seen := make(map[key]int, len(routes))
-	declared, patterns := byMethod{}, make(map[int]*Pattern, len(routes))
+	declared := byMethod{}
+	patterns := make(map[int]*Pattern, len(routes))
 	var problems []error
+
 	for i, r := range routes {
 		k := key{r.Method, r.Pattern}
-		if before, twice := seen[k]; twice {
-			problems = append(problems, fmt.Errorf("route %d: %s %s duplicates route %d: merge the two or remove one", i, r.Method, r.Pattern, before))
+		if before, duplicate := seen[k]; duplicate {
+			problems = append(problems,
+				fmt.Errorf("route %d: %s %s duplicates route %d: merge the two or remove one", i, r.Method, r.Pattern, before))
 			continue
 		}
 		seen[k] = i
+
 		p, err := Compile(r.Pattern)
 		if err != nil {
 			problems = append(problems, fmt.Errorf("route %d: %s %w", i, r.Method, err))
@@ -57,12 +62,22 @@ func newTable(routes []Route, guarded bool) (*Table, error) {
 		declared[r.Method] = append(declared[r.Method], entry{pattern: p, index: r.Index})
 		patterns[r.Index] = p
 	}
+
 	if len(problems) > 0 {
-		return nil, errors.Join(problems...)
+		return nil, nil, errors.Join(problems...)
+	}
+	return declared, patterns, nil
+}
+
+func newTable(routes []Route, guarded bool) (*Table, error) {
+	declared, patterns, err := compileRoutes(routes)
+	if err != nil {
+		return nil, err
 	}
 	if guarded && declared["GET"] != nil && declared["HEAD"] == nil {
 		declared["HEAD"] = []entry{}
 	}
+
 	t := &Table{methods: make(map[string]*views, len(declared)), patterns: patterns}
 	folded := foldCache{}
 	for method := range declared {
@@ -92,6 +107,7 @@ func (m byMethod) serving(method string, guarded bool) []entry {
 			list = append(list, e)
 		}
 	}
+
 	if guarded && method == "HEAD" {
 		borrow("GET", fitsAsGet)
 	}
@@ -101,6 +117,7 @@ func (m byMethod) serving(method string, guarded bool) []entry {
 	if len(list) > len(m[method]) {
 		list = withoutWorseFits(list)
 	}
+
 	// From here on, an entry's position represents its weight.
 	slices.SortStableFunc(list, func(a, b entry) int { return compareWeight(a.pattern, b.pattern) })
 	return list
@@ -147,6 +164,7 @@ func (t *Table) Find(method, path string) (index int, ok bool) {
 	if v == nil || path == "" || path[0] != '/' {
 		return 0, false
 	}
+
 	at := v.exact.find(path)
 	if at == none {
 		return 0, false
@@ -186,9 +204,9 @@ type node struct {
 	// accept holds the matches for a path that ends at this node: accept[0] without a trailing slash, and
 	// accept[1] with one. Both are the same for the node after a "**".
 	accept [2]found
-	// A path can match below this node only if its number of remaining tokens is in [min, max]. kidMin and
-	// kidMax are the same bounds for the node's children.
-	min, max, kidMin, kidMax int32
+	// A path can match below this node only if its number of remaining tokens is in [min, max]. childMin and
+	// childMax are the same bounds for the node's children.
+	min, max, childMin, childMax int32
 }
 
 type edge struct {
@@ -243,6 +261,7 @@ func newIndex(entries []entry, guarded bool) *index {
 	ix.newNode()
 	globs := make(map[globKey]int32)
 	ranks := ix.rankPrefixes()
+
 	var declared map[outline]bool
 	if guarded {
 		declared = make(map[outline]bool, len(entries))
@@ -250,6 +269,7 @@ func newIndex(entries []entry, guarded bool) *index {
 			declared[e.pattern.outline()] = true
 		}
 	}
+
 	for at, e := range entries {
 		p := e.pattern
 		twin := guarded && len(p.segments) > 0 && !declared[p.outline().twin()]
@@ -260,12 +280,14 @@ func newIndex(entries []entry, guarded bool) *index {
 		if twin && p.literal {
 			ix.byText[twinText(p.text)] = int32(at)
 		}
+
 		if p.weight.catchAll {
 			ix.catchAll = int32(at)
 			continue
 		}
 		ix.insert(int32(at), ranks[int32(at)], p, twin, globs)
 	}
+
 	ix.measure()
 	return ix
 }
@@ -277,10 +299,14 @@ func (ix *index) rankPrefixes() map[int32]int32 {
 			ix.prefixes = append(ix.prefixes, int32(at))
 		}
 	}
+
 	slices.SortFunc(ix.prefixes, func(a, b int32) int {
 		// This is comparePrefix, given that the entries are sorted by weight.
-		return cmp.Or(cmp.Compare(ix.entries[b].pattern.weight.length, ix.entries[a].pattern.weight.length), cmp.Compare(a, b))
+		lengthA := ix.entries[a].pattern.weight.length
+		lengthB := ix.entries[b].pattern.weight.length
+		return cmp.Or(cmp.Compare(lengthB, lengthA), cmp.Compare(a, b))
 	})
+
 	ranks := make(map[int32]int32, len(ix.prefixes))
 	for rank, at := range ix.prefixes {
 		ranks[at] = int32(rank)
@@ -301,7 +327,8 @@ type globKey struct {
 }
 
 func (ix *index) insert(at, rank int32, p *Pattern, twin bool, globs map[globKey]int32) {
-	cur, wasRest := int32(0), false
+	cur := int32(0)
+	wasRest := false
 	for i := range p.segments {
 		s := &p.segments[i]
 		if s.kind == kindRest {
@@ -311,11 +338,14 @@ func (ix *index) insert(at, rank int32, p *Pattern, twin bool, globs map[globKey
 			wasRest = true
 			continue
 		}
+
 		if i == len(p.segments)-1 && p.lastStar && !p.rest {
 			ix.nodes[cur].accept[1].add(at, rank, p) // see Pattern.match
 		}
-		cur, wasRest = ix.child(cur, s, globs), false
+		cur = ix.child(cur, s, globs)
+		wasRest = false
 	}
+
 	accept := &ix.nodes[cur].accept
 	if p.restLast || twin || !endsWithSlash(p.text) {
 		accept[0].add(at, rank, p)
@@ -346,6 +376,7 @@ func (ix *index) child(cur int32, s *segment, globs map[globKey]int32) int32 {
 	if to != 0 {
 		return to
 	}
+
 	to = ix.newNode()
 	switch n := &ix.nodes[cur]; s.kind {
 	case kindLiteral:
@@ -367,21 +398,24 @@ func (ix *index) child(cur int32, s *segment, globs map[globKey]int32) int32 {
 func (ix *index) measure() {
 	for i := len(ix.nodes) - 1; i >= 0; i-- {
 		n := &ix.nodes[i]
-		n.kidMin, n.kidMax = unbounded, -1
-		kid := func(k int32) {
-			n.kidMin = min(n.kidMin, ix.nodes[k].min)
-			n.kidMax = max(n.kidMax, ix.nodes[k].max)
+		n.childMin = unbounded
+		n.childMax = -1
+		include := func(child int32) {
+			n.childMin = min(n.childMin, ix.nodes[child].min)
+			n.childMax = max(n.childMax, ix.nodes[child].max)
 		}
-		for _, k := range n.literals {
-			kid(k)
+		for _, child := range n.literals {
+			include(child)
 		}
 		if n.any != 0 {
-			kid(n.any)
+			include(n.any)
 		}
 		for _, e := range n.globs {
-			kid(e.to)
+			include(e.to)
 		}
-		n.min, n.max = n.kidMin+1, n.kidMax+1
+
+		n.min = n.childMin + 1
+		n.max = n.childMax + 1
 		if n.accept[0] != foundNothing || n.accept[1] != foundNothing {
 			n.min = 0
 		}

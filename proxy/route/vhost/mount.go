@@ -85,6 +85,7 @@ func (t *Table[T]) Add(name, path, url string, api T) bool {
 			t.hosts[name] = h
 		}
 	}
+
 	if !h.paths.Add(path, len(h.urls)) {
 		return false
 	}
@@ -96,6 +97,7 @@ func (t *Table[T]) Add(name, path, url string, api T) bool {
 func (t *Table[T]) addFolded(h *host[T], path string, api T) {
 	folded := route.FoldAll.Apply(path)
 	t.foldable = t.foldable || folded != path
+
 	if h.folded.Add(folded, len(h.owners)) {
 		h.owners = append(h.owners, nil)
 	}
@@ -128,9 +130,10 @@ func parent(path string) string { return path[:strings.LastIndexByte(path, '/')+
 
 // These are the errors for a request that could be interpreted as belonging to a different API.
 var (
-	unclear    = apierror.Malformed("; or an empty segment in the part of the path that names the API")
-	emptyLabel = apierror.Malformed("Host has an empty label")
-	ambiguous  = apierror.Malformed("the path would match another API if letter case, ; parameters, repeated slashes and encoding were ignored")
+	errUnclear    = apierror.Malformed("; or an empty segment in the part of the path that names the API")
+	errEmptyLabel = apierror.Malformed("Host has an empty label")
+	errAmbiguous  = apierror.Malformed("the path would match another API " +
+		"if letter case, ; parameters, repeated slashes and encoding were ignored")
 )
 
 // Find returns the API for a request, given its Host and its raw and decoded path. A percent-encoded API name
@@ -141,13 +144,14 @@ func (t *Table[T]) Find(name, path, decoded []byte) (f Found[T], ok bool, err er
 	if t.guarded == nil || !hasEmptyLabel(name) {
 		return f, ok, err
 	}
+
 	// Such a host matches no URL, although a backend may read it as one that does.
 	labels := bytes.FieldsFunc(name, func(r rune) bool { return r == '.' })
 	if meant, found, _ := t.find(bytes.Join(labels, []byte(".")), path, decoded); found && t.guarded[meant.API] {
-		return meant, true, emptyLabel
+		return meant, true, errEmptyLabel
 	}
 	if ok && t.guarded[f.API] {
-		err = emptyLabel
+		err = errEmptyLabel
 	}
 	return f, ok, err
 }
@@ -170,19 +174,22 @@ func (t *Table[T]) find(name, path, decoded []byte) (f Found[T], ok bool, err er
 		var isUnclear bool
 		f, ok, isUnclear = t.findOn(h, path, decoded)
 		if isUnclear && !(ok && t.guarded[f.API]) {
-			return Found[T]{}, false, unclear
+			return Found[T]{}, false, errUnclear
 		}
 		if !ok && t.hosts[h.wildcard] != nil {
 			f, ok, _ = t.findOn(t.hosts[h.wildcard], path, decoded) // isAmbiguous covers unclear paths
 			ok = ok && t.guarded[f.API]
 		}
 	}
+
 	if !ok {
 		f, ok = t.findOnAnyHost(path, decoded)
 	}
+
 	// Without public URLs, an API can only be reached by its name.
-	if ok && t.guarded != nil && (h != nil || t.anyHost.urls != nil) && t.isAmbiguous(h, f.API, path, decoded) {
-		return f, true, ambiguous
+	hasPublicURLs := h != nil || t.anyHost.urls != nil
+	if ok && t.guarded != nil && hasPublicURLs && t.isAmbiguous(h, f.API, path, decoded) {
+		return f, true, errAmbiguous
 	}
 	return f, ok, nil
 }
@@ -194,23 +201,30 @@ func (t *Table[T]) findOn(h *host[T], path, decoded []byte) (f Found[T], ok, unc
 	}
 	if ok {
 		u := &h.urls[p.Index]
-		f = Found[T]{API: u.api, Path: spelled(path, decoded, p.Length), Route: p.Length, URL: u.url}
+		f = Found[T]{API: u.api, Path: rawLength(path, decoded, p.Length), Route: p.Length, URL: u.url}
 	}
 	return f, ok, p.Unclear
 }
 
 func (t *Table[T]) findOnAnyHost(path, decoded []byte) (f Found[T], ok bool) {
 	length := firstSegmentEnd(path)
-	f.Path, f.Route = length, length
-	if f.API, ok = t.keys[string(path[1:length])]; !ok && len(decoded) < len(path) {
+	f.Path = length
+	f.Route = length
+	f.API, ok = t.keys[string(path[1:length])]
+	if !ok && len(decoded) < len(path) {
 		end := firstSegmentEnd(decoded)
 		if api := t.keys[string(decoded[1:end])]; t.guarded[api] {
-			f.API, f.Route, ok = api, end, true
+			f.API = api
+			f.Route = end
+			ok = true
 		}
 	}
+
 	if ok && length == len(path) && t.slashed[f.API] {
-		f, ok = Found[T]{Path: length, Route: length}, false
+		f = Found[T]{Path: length, Route: length}
+		ok = false
 	}
+
 	if t.anyHost.urls != nil {
 		if other, found, _ := t.findOn(&t.anyHost, path, decoded); found && (!ok || other.Path > length) {
 			return other, true
@@ -232,31 +246,41 @@ func (t *Table[T]) isAmbiguous(h *host[T], api T, path, decoded []byte) bool {
 	if !t.foldable && len(path) == len(decoded) && route.Foldable(asString(decoded)) == 0 {
 		return false
 	}
+
 	var owners []T
 	bare := false // nothing follows the owners' path
 	matches := func(owner T) bool { return !bare || !t.slashed[owner] }
+	isGuarded := func(owner T) bool { return t.guarded[owner] }
 	var fallback *host[T]
 	if h != nil {
 		fallback = t.hosts[h.wildcard]
 	}
+
 	route.FoldAll.With(asString(decoded), func(folded string) {
 		for _, h := range [...]*host[T]{h, fallback, &t.anyHost} {
 			if h == nil {
 				continue
 			}
+
 			p, ok := h.folded.Find(folded)
 			bare = p.Length == len(folded)
 			if ok && !slices.ContainsFunc(h.owners[p.Index], matches) {
 				p, ok = h.folded.Find(parent(folded))
 				bare = false
 			}
-			if ok && (h != fallback || slices.ContainsFunc(h.owners[p.Index], func(owner T) bool { return t.guarded[owner] })) {
+			if ok && (h != fallback || slices.ContainsFunc(h.owners[p.Index], isGuarded)) {
 				owners = h.owners[p.Index]
 				return
 			}
 		}
 	})
-	return !slices.Contains(owners, api) && slices.ContainsFunc(owners, func(other T) bool { return matches(other) && (t.guarded[api] || t.guarded[other]) })
+
+	if slices.Contains(owners, api) {
+		return false
+	}
+	return slices.ContainsFunc(owners, func(other T) bool {
+		return matches(other) && (t.guarded[api] || t.guarded[other])
+	})
 }
 
 // asString is safe here because package route does not retain paths.
@@ -267,11 +291,13 @@ func (t *Table[T]) host(name []byte) *host[T] {
 	if len(t.hosts) == 0 || len(name) == 0 {
 		return nil
 	}
-	var room [httpreq.MaxHostName]byte
-	name = httpreq.AppendHostName(room[:0], name)
+
+	var buf [httpreq.MaxHostName]byte
+	name = httpreq.AppendHostName(buf[:0], name)
 	if len(name) == 0 || name[0] == '.' {
 		return nil
 	}
+
 	if h := t.hosts[string(name)]; h != nil {
 		return h
 	}
@@ -281,12 +307,13 @@ func (t *Table[T]) host(name []byte) *host[T] {
 	return nil
 }
 
-// spelled converts the length of a prefix in the decoded path to its length in the raw path. It relies on both
+// rawLength converts the length of a prefix in the decoded path to its length in the raw path. It relies on both
 // forms having the same slashes.
-func spelled(path, route []byte, length int) int {
+func rawLength(path, route []byte, length int) int {
 	if len(path) == len(route) {
 		return length
 	}
+
 	at := 0
 	for range bytes.Count(route[:length], slash) {
 		if i := bytes.IndexByte(path[at+1:], '/'); i >= 0 {
