@@ -26,77 +26,83 @@ type Metrics struct {
 	stats *reqstats.Recorder
 
 	mu sync.Mutex
-	// The by map holds the series by API and endpoint, and own is the number of series that count against the
-	// limit.
-	by  map[string]map[string]*Series
-	own int
+	// series is keyed by API and endpoint.
+	series map[string]map[string]*Series
+	// counted is the number of series that count against the limit.
+	counted int
 }
 
 func NewMetrics(limit int, stats *reqstats.Recorder) *Metrics {
-	return &Metrics{Unknown: &Series{}, limit: limit, stats: stats, by: map[string]map[string]*Series{}}
+	return &Metrics{Unknown: &Series{}, limit: limit, stats: stats, series: map[string]map[string]*Series{}}
 }
 
 // Of returns the series for an API's unrouted requests and for each endpoint, creating them if necessary.
-func (m *Metrics) Of(domain string, endpoints []string) (unrouted *Series, routed []*Series) {
+func (m *Metrics) Of(api string, endpoints []string) (unrouted *Series, routed []*Series) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	routed = make([]*Series, len(endpoints))
 	for i, endpoint := range endpoints {
-		routed[i] = m.find(domain, endpoint)
+		routed[i] = m.find(api, endpoint)
 	}
-	return m.find(domain, ""), routed
+	return m.find(api, ""), routed
 }
 
 // find returns or creates one series. The caller must hold mu.
-func (m *Metrics) find(domain, endpoint string) *Series {
-	of := m.by[domain]
-	if of == nil {
-		of = map[string]*Series{}
-		m.by[domain] = of
+func (m *Metrics) find(api, endpoint string) *Series {
+	byEndpoint := m.series[api]
+	if byEndpoint == nil {
+		byEndpoint = map[string]*Series{}
+		m.series[api] = byEndpoint
 	}
-	if of[endpoint] == nil && isOwn(endpoint) {
-		if m.own == m.limit {
+
+	if byEndpoint[endpoint] == nil && countsAgainstLimit(endpoint) {
+		if m.counted == m.limit {
 			endpoint = otherEndpoints
 		} else {
-			m.own++
+			m.counted++
 		}
 	}
-	if of[endpoint] == nil {
-		of[endpoint] = &Series{api: domain, endpoint: endpoint, stats: m.stats.Series(domain, endpoint)}
+
+	if byEndpoint[endpoint] == nil {
+		byEndpoint[endpoint] = &Series{api: api, endpoint: endpoint, stats: m.stats.Series(api, endpoint)}
 	}
-	return of[endpoint]
+	return byEndpoint[endpoint]
 }
 
-// isOwn reports whether a series counts against the limit.
-func isOwn(endpoint string) bool { return endpoint != "" && endpoint != otherEndpoints }
+// countsAgainstLimit reports whether a series counts against the limit.
+func countsAgainstLimit(endpoint string) bool { return endpoint != "" && endpoint != otherEndpoints }
 
 // KeepOnly deletes the series of removed APIs and endpoints. It calls the live function for each API, which
 // reports whether the API is still deployed and whether its endpoints may have changed. If they may have, the
 // function also returns the current endpoint IDs.
-func (m *Metrics) KeepOnly(live func(domain string) (endpoints []string, deployed, changed bool)) {
+func (m *Metrics) KeepOnly(live func(api string) (endpoints []string, deployed, changed bool)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for key, of := range m.by {
+
+	for key, byEndpoint := range m.series {
 		endpoints, deployed, changed := live(key)
 		if deployed && !changed {
 			continue
 		}
-		stay := map[string]bool{"": deployed}
+
+		keep := map[string]bool{"": deployed}
 		for _, id := range endpoints {
-			stay[id] = true
+			keep[id] = true
 		}
 		if !deployed {
-			delete(m.by, key)
+			delete(m.series, key)
 		}
-		for endpoint, s := range of {
-			if stay[endpoint] {
+
+		for endpoint, s := range byEndpoint {
+			if keep[endpoint] {
 				continue
 			}
-			if isOwn(endpoint) {
-				m.own--
+			if countsAgainstLimit(endpoint) {
+				m.counted--
 			}
 			if endpoint != otherEndpoints || !deployed {
-				delete(of, endpoint)
+				delete(byEndpoint, endpoint)
 				m.stats.Retire(s.stats)
 			}
 		}
@@ -116,16 +122,25 @@ const (
 var Buckets = []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30}
 
 func requestDesc(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc(prometheus.BuildFQName("tollgate", "proxy", name), help, append([]string{labelDomain, labelEndpoint}, labels...), nil)
+	labels = append([]string{labelDomain, labelEndpoint}, labels...)
+	return prometheus.NewDesc(prometheus.BuildFQName("tollgate", "proxy", name), help, labels, nil)
 }
 
 var (
-	requestsDesc   = requestDesc("requests_total", "Requests by HTTP status. The endpoint label is METHOD /pattern, empty if no route matched, or other beyond --metrics-endpoints.", labelClass, labelCode)
+	requestsDesc = requestDesc("requests_total",
+		"Requests by HTTP status. "+
+			"The endpoint label is METHOD /pattern, empty if no route matched, or other beyond --metrics-endpoints.",
+		labelClass, labelCode)
 	rejectionsDesc = requestDesc("refusals_total", "Requests that the gateway rejected, by error code.", labelCode)
-	secondsDesc    = requestDesc("request_seconds", "Time from receiving the request headers to the end of the response, or to its start for a WebSocket or event stream.")
-	inDesc         = requestDesc("received_bytes_total", "Request body bytes read.")
-	outDesc        = requestDesc("sent_bytes_total", "Response body bytes sent.")
-	targetDesc     = requestDesc("upstream_requests_total", "Backend requests by HTTP status, or by error code if there was no usable response. 499 means that the client disconnected first.", labelCode, labelTarget)
+	secondsDesc    = requestDesc("request_seconds",
+		"Time from receiving the request headers to the end of the response, "+
+			"or to its start for a WebSocket or event stream.")
+	inDesc     = requestDesc("received_bytes_total", "Request body bytes read.")
+	outDesc    = requestDesc("sent_bytes_total", "Response body bytes sent.")
+	targetDesc = requestDesc("upstream_requests_total",
+		"Backend requests by HTTP status, or by error code if there was no usable response. "+
+			"499 means that the client disconnected first.",
+		labelCode, labelTarget)
 )
 
 // Describe implements prometheus.Collector.
@@ -139,12 +154,13 @@ func (m *Metrics) Describe(ch chan<- *prometheus.Desc) {
 func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 	m.mu.Lock()
 	all := []*Series{m.Unknown}
-	for _, of := range m.by {
-		for _, s := range of {
+	for _, byEndpoint := range m.series {
+		for _, s := range byEndpoint {
 			all = append(all, s)
 		}
 	}
 	m.mu.Unlock()
+
 	for _, s := range all {
 		s.collect(ch)
 	}
@@ -152,8 +168,10 @@ func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 
 func (s *Series) collect(ch chan<- prometheus.Metric) {
 	count := func(desc *prometheus.Desc, n uint64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n), append([]string{s.api, s.endpoint}, labels...)...)
+		values := append([]string{s.api, s.endpoint}, labels...)
+		ch <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n), values...)
 	}
+
 	eachStatus(&s.statuses, func(status int, n uint64) {
 		count(requestsDesc, n, strconv.Itoa(status/100)+"xx", strconv.Itoa(status))
 	})
@@ -162,11 +180,13 @@ func (s *Series) collect(ch chan<- prometheus.Metric) {
 			count(rejectionsDesc, n, strconv.Itoa(code))
 		}
 	}
+
 	if n, sum, buckets := s.seconds.read(); n > 0 {
 		ch <- prometheus.MustNewConstHistogram(secondsDesc, n, sum, buckets, s.api, s.endpoint)
 		count(inDesc, s.in.Load())
 		count(outDesc, s.out.Load())
 	}
+
 	if targets := s.targets.Load(); targets != nil {
 		for _, t := range *targets {
 			eachStatus(&t.statuses, func(status int, n uint64) { count(targetDesc, n, strconv.Itoa(status), t.name) })
@@ -180,7 +200,7 @@ func (s *Series) collect(ch chan<- prometheus.Metric) {
 }
 
 // eachStatus calls the given function for each status that has occurred.
-func eachStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], tell func(status int, n uint64)) {
+func eachStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], visit func(status int, n uint64)) {
 	for class := range statuses {
 		counts := statuses[class].Load()
 		if counts == nil {
@@ -188,7 +208,7 @@ func eachStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], tell func(statu
 		}
 		for rest := range counts {
 			if n := counts[rest].Load(); n > 0 {
-				tell(100*class+rest, n)
+				visit(100*class+rest, n)
 			}
 		}
 	}
@@ -205,19 +225,20 @@ type Series struct {
 	statuses [6]atomic.Pointer[[100]atomic.Uint64]
 	// rejections is indexed by apierror.Position.
 	rejections [apierror.MaxCodes]atomic.Uint64
-	seconds    timing
+	seconds    histogram
 	// in and out count body bytes.
 	in, out atomic.Uint64
 	targets atomic.Pointer[[]*target]
 }
 
-func (s *Series) responded(status int) { countStatus(&s.statuses, status) }
+func (s *Series) countResponse(status int) { countStatus(&s.statuses, status) }
 
 func countStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], status int) {
 	class := status / 100
 	if class < 1 || class >= len(statuses) {
 		return
 	}
+
 	counts := statuses[class].Load()
 	if counts == nil {
 		statuses[class].CompareAndSwap(nil, new([100]atomic.Uint64))
@@ -226,7 +247,7 @@ func countStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], status int) {
 	counts[status%100].Add(1)
 }
 
-func (s *Series) rejected(code int) {
+func (s *Series) countRejection(code int) {
 	if i, ok := apierror.Position(code); ok {
 		s.rejections[i].Add(1)
 	}
@@ -254,9 +275,9 @@ type target struct {
 // maxTargets limits the number of targets tracked per endpoint.
 const maxTargets = 256
 
-// called counts a backend request. code is the gateway's error code if there was no usable response, and 0
+// countBackendRequest counts a backend request. code is the gateway's error code if there was no usable response, and 0
 // otherwise.
-func (s *Series) called(name string, status, code int) {
+func (s *Series) countBackendRequest(name string, status, code int) {
 	t := s.target(name)
 	if t == nil {
 		return
@@ -271,29 +292,30 @@ func (s *Series) called(name string, status, code int) {
 // target finds or creates a target. It returns nil if there are too many.
 func (s *Series) target(name string) *target {
 	for {
-		had := s.targets.Load()
+		current := s.targets.Load()
 		var list []*target
-		if had != nil {
-			list = *had
+		if current != nil {
+			list = *current
 		}
 		for _, t := range list {
 			if t.name == name {
 				return t
 			}
 		}
+
 		if len(list) == maxTargets {
 			return nil
 		}
 		t := &target{name: name}
 		next := append(append([]*target(nil), list...), t)
-		if s.targets.CompareAndSwap(had, &next) {
+		if s.targets.CompareAndSwap(current, &next) {
 			return t
 		}
 	}
 }
 
-// timing is a latency histogram.
-type timing struct {
+// histogram is a latency histogram.
+type histogram struct {
 	// buckets is indexed like Buckets, followed by an overflow bucket.
 	buckets [maxBuckets]atomic.Uint64
 	nanos   atomic.Int64
@@ -310,7 +332,7 @@ var bounds = func() (b []time.Duration) {
 	return b
 }()
 
-func (t *timing) observe(took time.Duration) {
+func (t *histogram) observe(took time.Duration) {
 	i := 0
 	for i < len(bounds) && took > bounds[i] {
 		i++
@@ -320,7 +342,7 @@ func (t *timing) observe(took time.Duration) {
 }
 
 // read returns the values for a Prometheus histogram.
-func (t *timing) read() (count uint64, sum float64, cumulative map[float64]uint64) {
+func (t *histogram) read() (count uint64, sum float64, cumulative map[float64]uint64) {
 	cumulative = make(map[float64]uint64, len(Buckets))
 	for i := range len(Buckets) + 1 {
 		count += t.buckets[i].Load()

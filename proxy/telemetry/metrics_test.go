@@ -16,19 +16,19 @@ func TestSeries(t *testing.T) {
 	for range 4 {
 		wg.Go(func() {
 			for i := range 1000 {
-				s.responded(200 + i%5)
-				s.called("t", 0, 50200)
+				s.countResponse(200 + i%5)
+				s.countBackendRequest("t", 0, 50200)
 				s.ended(time.Duration(i)*time.Millisecond, 1, 2)
 			}
 		})
 	}
 	wg.Wait()
 	for _, status := range []int{0, 99, 600, -1, 1 << 40} {
-		s.responded(status)
+		s.countResponse(status)
 	}
-	s.rejected(12345)
+	s.countRejection(12345)
 	for i := range 2 * maxTargets {
-		s.called(string(rune(0x4e00+i)), 200, 0)
+		s.countBackendRequest(string(rune(0x4e00+i)), 200, 0)
 	}
 	if n := len(*s.targets.Load()); n != maxTargets {
 		t.Errorf("%d targets", n)
@@ -41,7 +41,7 @@ func TestSeries(t *testing.T) {
 		t.Errorf("%d responses, %d and %d bytes, %d times of %v s, %v", total, s.in.Load(), s.out.Load(), count, sum, buckets)
 	}
 	m := NewMetrics(1, nil)
-	m.by["d"] = map[string]*Series{"GET /a": s}
+	m.series["d"] = map[string]*Series{"GET /a": s}
 	if err := prometheus.NewPedanticRegistry().Register(m); err != nil {
 		t.Fatal(err)
 	}

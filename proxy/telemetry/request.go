@@ -43,23 +43,23 @@ type Outcome struct {
 // connection or stream, and is reused for the next request.
 type Request struct {
 	// pending is true between Respond and End.
-	pending atomic.Bool
-	begin   time.Time
-	series  *Series
-	sold    *reqstats.Series  // see Outcome
-	outcome reqstats.Outcome  // completed by End
-	trace   Trace             // nil if the request is not traced
-	line    *accesslog.Record // nil without an access log
-	log     *accesslog.Log
+	pending      atomic.Bool
+	begin        time.Time
+	series       *Series
+	productStats *reqstats.Series  // see Outcome.Sold
+	outcome      reqstats.Outcome  // completed by End
+	trace        Trace             // nil if the request is not traced
+	line         *accesslog.Record // nil without an access log
+	log          *accesslog.Log
 	// See Outcome for these fields.
 	charged *atomic.Int64
 	metered *atomic.Pointer[accesslog.LLM]
 	// In and Out count body bytes, and are updated by the code that transfers them. End refreshes In if the
 	// request body was still being read.
 	In, Out int64
-	// begun, if nonzero, is how long an open-ended response took to start. It is reported as that response's
+	// timeToStart, if nonzero, is how long an open-ended response took to start. It is reported as that response's
 	// latency.
-	begun time.Duration
+	timeToStart time.Duration
 	// cut records who aborted the response, and missing counts the bytes that could not be written.
 	cut     atomic.Uint32
 	missing atomic.Int64
@@ -81,7 +81,7 @@ var cutNames = [...]string{"", accesslog.Client, accesslog.Backend, accesslog.Ga
 func (r *Request) Begin() {
 	r.cut.Store(0)
 	r.missing.Store(0)
-	r.begun = 0
+	r.timeToStart = 0
 }
 
 // CutBy records who aborted the response. Only the first call counts.
@@ -102,30 +102,45 @@ func (r *Request) Unsent(n int, err error) error {
 }
 
 // Lasts marks the response as open-ended, so that its latency is the time until it started.
-func (r *Request) Lasts(begun time.Duration) { r.begun = begun }
+func (r *Request) Lasts(timeToStart time.Duration) { r.timeToStart = timeToStart }
 
 // Pending reports whether Respond has been called but End has not.
 func (r *Request) Pending() bool { return r.pending.Load() }
 
 // Respond records a response and saves the values that End needs.
-func (r *Request) Respond(a *Outcome) {
-	a.Series.responded(a.Status)
-	if a.ResultCode != 0 {
-		a.Series.rejected(a.ResultCode)
+func (r *Request) Respond(o *Outcome) {
+	o.Series.countResponse(o.Status)
+	if o.ResultCode != 0 {
+		o.Series.countRejection(o.ResultCode)
 	}
-	if a.Upstream != "" {
-		a.Series.called(a.Upstream, a.Status, a.ResultCode)
+	if o.Upstream != "" {
+		o.Series.countBackendRequest(o.Upstream, o.Status, o.ResultCode)
 	}
-	r.begin, r.series, r.sold, r.In, r.Out = a.Time, a.Series, a.Sold, a.BytesIn, a.Sent
-	r.outcome = reqstats.Outcome{Status: cmp.Or(a.ErrorStatus, a.Status), Code: a.ResultCode, ByGateway: a.ResultCode != 0 || a.Upstream == ""}
-	r.trace = a.Trace
+
+	r.begin = o.Time
+	r.series = o.Series
+	r.productStats = o.Sold
+	r.In = o.BytesIn
+	r.Out = o.Sent
+	r.outcome = reqstats.Outcome{
+		Status:    cmp.Or(o.ErrorStatus, o.Status),
+		Code:      o.ResultCode,
+		ByGateway: o.ResultCode != 0 || o.Upstream == "",
+	}
+
+	r.trace = o.Trace
 	if r.trace != nil {
-		r.trace.Responded(a)
+		r.trace.Responded(o)
 	}
+
 	r.line = nil
-	if a.Log != nil {
-		r.log, r.line, r.charged, r.metered = a.Log, a.Log.Record(&a.Entry), a.Charged, a.Metered
+	if o.Log != nil {
+		r.log = o.Log
+		r.line = o.Log.Record(&o.Entry)
+		r.charged = o.Charged
+		r.metered = o.Metered
 	}
+
 	r.pending.Store(true)
 }
 
@@ -135,34 +150,44 @@ func (r *Request) End(received func() int64) {
 	if !r.pending.Load() || !r.pending.CompareAndSwap(true, false) {
 		return
 	}
+
 	took := time.Since(r.begin)
 	if received != nil {
 		r.In = received()
 	}
 	out := max(0, r.Out-r.missing.Load())
 	latency := took
-	if r.begun > 0 {
-		latency = r.begun
+	if r.timeToStart > 0 {
+		latency = r.timeToStart
 	}
+
 	r.series.ended(latency, r.In, out)
 	o := r.outcome
-	o.Took, o.BytesOut = latency, out
+	o.Took = latency
+	o.BytesOut = out
 	r.series.stats.Record(o)
-	r.sold.Record(o)
+	r.productStats.Record(o)
+
 	cut := cutNames[r.cut.Load()]
 	if r.trace != nil {
 		r.trace.Ended(r.In, out, cut)
 		r.trace = nil
 	}
+
 	if line := r.line; line != nil {
 		r.line = nil
 		if r.charged != nil {
-			line.QuotaUnits, r.charged = r.charged.Load(), nil
+			line.QuotaUnits = r.charged.Load()
+			r.charged = nil
 		}
 		if r.metered != nil {
-			line.LLM, r.metered = r.metered.Load(), nil
+			line.LLM = r.metered.Load()
+			r.metered = nil
 		}
-		line.BytesIn, line.BytesOut, line.Total, line.Cut = r.In, out, took, cut
+		line.BytesIn = r.In
+		line.BytesOut = out
+		line.Total = took
+		line.Cut = cut
 		r.log.Put(line)
 	}
 }
@@ -180,7 +205,7 @@ type Trace interface {
 	// ID returns the trace ID as 32 hexadecimal digits.
 	ID() string
 	// Responded is called when the response is ready. It must not retain the Outcome's slices.
-	Responded(a *Outcome)
+	Responded(o *Outcome)
 	// Ended is called last, possibly from another goroutine, when the response has been sent or aborted. The
 	// cut argument has the same values as accesslog.Entry.Cut.
 	Ended(bytesIn, bytesOut int64, cut string)

@@ -78,6 +78,7 @@ func (e *Entry) Append(dst []byte) []byte {
 	dst = appendText(dst, `,"requestId":`, e.RequestID)
 	dst = appendText(dst, `,"clientAddress":`, e.ClientAddress)
 	dst = appendText(dst, `,"method":`, e.Method)
+
 	dst = appendText(dst, `,"domain":`, e.API)
 	if e.PublicURL != "" {
 		dst = appendText(dst, `,"publicUrl":`, e.PublicURL)
@@ -87,6 +88,7 @@ func (e *Entry) Append(dst []byte) []byte {
 		dst = appendText(dst, `,"tool":`, e.Tool)
 	}
 	dst = appendText(dst, `,"path":`, e.Path)
+
 	dst = appendNumber(dst, `,"status":`, int64(e.Status))
 	dst = appendNumber(dst, `,"resultCode":`, int64(e.ResultCode))
 	dst = appendText(dst, `,"plugin":`, e.Plugin)
@@ -94,6 +96,7 @@ func (e *Entry) Append(dst []byte) []byte {
 	if e.Product != "" {
 		dst = appendText(dst, `,"product":`, e.Product)
 	}
+
 	dst = appendNumber(dst, `,"quotaUnits":`, e.QuotaUnits)
 	if e.QuotaReserved > 0 {
 		dst = appendNumber(dst, `,"quotaReserved":`, e.QuotaReserved)
@@ -113,11 +116,14 @@ func (e *Entry) Append(dst []byte) []byte {
 	if e.ClientError != "" {
 		dst = appendText(dst, `,"mistake":`, e.ClientError)
 	}
+
 	dst = appendNumber(dst, `,"bytesIn":`, e.BytesIn)
 	dst = appendNumber(dst, `,"bytesOut":`, e.BytesOut)
+
 	address := e.Upstream
 	if e.NamedAddress != "" {
-		dst, address = appendText(dst, `,"target":`, e.Upstream), e.NamedAddress
+		dst = appendText(dst, `,"target":`, e.Upstream)
+		address = e.NamedAddress
 	}
 	dst = appendText(dst, `,"upstreamAddress":`, address)
 	if e.Upstream == "" {
@@ -125,6 +131,7 @@ func (e *Entry) Append(dst []byte) []byte {
 	} else {
 		dst = appendSeconds(dst, `,"upstreamSeconds":`, e.UpstreamTime)
 	}
+
 	dst = appendSeconds(dst, `,"totalSeconds":`, e.Total)
 	dst = appendText(dst, `,"traceId":`, e.TraceID)
 	if e.Cut != "" {
@@ -144,6 +151,7 @@ func appendTime(dst []byte, t time.Time) []byte {
 	t = t.UTC()
 	year, month, day := t.Date()
 	hour, minute, second := t.Clock()
+
 	dst = append(appendDigits(dst, year, 4), '-')
 	dst = append(appendDigits(dst, int(month), 2), '-')
 	dst = append(appendDigits(dst, day, 2), 'T')
@@ -177,8 +185,9 @@ func appendText[T string | []byte](dst []byte, key string, s T) []byte {
 	if len(s) == 0 {
 		return append(dst, "null"...)
 	}
+
 	dst = append(dst, '"')
-	done := 0
+	copied := 0
 	for i := plainPrefix(s); i < len(s); {
 		c := s[i]
 		if c < utf8.RuneSelf {
@@ -186,23 +195,25 @@ func appendText[T string | []byte](dst []byte, key string, s T) []byte {
 				i++
 				continue
 			}
-			dst = append(dst, s[done:i]...)
+			dst = append(dst, s[copied:i]...)
 			dst = appendEscaped(dst, c)
 			i++
-			done = i
+			copied = i
 			continue
 		}
+
 		r, size := utf8.DecodeRune([]byte(s[i:min(i+utf8.UTFMax, len(s))]))
 		if r == utf8.RuneError && size == 1 {
-			dst = append(dst, s[done:i]...)
+			dst = append(dst, s[copied:i]...)
 			dst = append(dst, `\ufffd`...)
 			i++
-			done = i
+			copied = i
 			continue
 		}
 		i += size
 	}
-	dst = append(dst, s[done:]...)
+
+	dst = append(dst, s[copied:]...)
 	return append(dst, '"')
 }
 

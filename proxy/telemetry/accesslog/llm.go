@@ -36,12 +36,16 @@ func (l *LLM) append(dst []byte) []byte {
 	if !l.Charged {
 		return dst
 	}
+
 	for kind, count := range l.Tokens.All {
-		dst = appendNumber(append(append(dst, `,"`...), kind...), `Tokens":`, count)
+		dst = append(dst, `,"`...)
+		dst = append(dst, kind...)
+		dst = appendNumber(dst, `Tokens":`, count)
 	}
 	if l.Searches > 0 {
 		dst = appendNumber(dst, `,"webSearches":`, l.Searches)
 	}
+
 	dst = append(append(dst, `,"costDollars":`...), config.Decimal(l.Units).String()...)
 	return strconv.AppendBool(append(dst, `,"estimated":`...), l.Estimated)
 }

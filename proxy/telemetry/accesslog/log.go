@@ -74,8 +74,11 @@ func New(w io.Writer, log *slog.Logger) *Log {
 
 func start(path string, out *output, log *slog.Logger) *Log {
 	l := &Log{
-		path: path, slog: log,
-		wake: make(chan struct{}, 1), done: make(chan struct{}), stop: make(chan struct{}),
+		path: path,
+		slog: log,
+		wake: make(chan struct{}, 1),
+		done: make(chan struct{}),
+		stop: make(chan struct{}),
 	}
 	l.records.New = func() any { return new(Record) }
 	go l.run(out) // ends after Close
@@ -100,6 +103,7 @@ func (l *Log) Register(reg prometheus.Registerer) error {
 		return reg.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: labels},
 			func() float64 { return float64(n.Load()) }))
 	}
+
 	const dropped = "Requests missing from the access log, by reason: full (the disk is too slow) or failed (a write failed)."
 	return errors.Join(
 		counter("tollgate_access_log_lines_total", "Lines written to the access log.", nil, &l.written),
@@ -117,11 +121,17 @@ type Record struct {
 func (l *Log) Record(e *Entry) *Record {
 	r := l.records.Get().(*Record)
 	r.Entry = *e
-	r.text = append(append(append(append(r.text[:0], e.RequestID...), e.ClientAddress...), e.Path...), e.TraceID...)
+
+	r.text = append(r.text[:0], e.RequestID...)
+	r.text = append(r.text, e.ClientAddress...)
+	r.text = append(r.text, e.Path...)
+	r.text = append(r.text, e.TraceID...)
+
 	rest := r.text
 	for _, part := range [...]*[]byte{&r.RequestID, &r.ClientAddress, &r.Path, &r.TraceID} {
 		n := len(*part)
-		*part, rest = rest[:n], rest[n:]
+		*part = rest[:n]
+		rest = rest[n:]
 	}
 	return r
 }
@@ -151,8 +161,10 @@ func (l *Log) add(line []byte) {
 	l.queue = append(l.queue, line...)
 	l.queued++
 	l.mu.Unlock()
+
 	// Wake the writer for the first line, and when a quarter of the queue is full.
-	if before == 0 || before < maxQueue/4 && before+len(line) >= maxQueue/4 {
+	reachedQuarter := before < maxQueue/4 && before+len(line) >= maxQueue/4
+	if before == 0 || reachedQuarter {
 		select {
 		case l.wake <- struct{}{}:
 		default:
@@ -166,6 +178,7 @@ func (l *Log) Reopen() error {
 	if l.path == Stdout {
 		return nil
 	}
+
 	out, err := open(l.path)
 	if err != nil {
 		return err
@@ -173,6 +186,7 @@ func (l *Log) Reopen() error {
 	if unused := l.reopened.Swap(out); unused != nil {
 		_ = unused.close() // a second Reopen came before the first write
 	}
+
 	select {
 	case l.wake <- struct{}{}:
 	default:
@@ -188,6 +202,7 @@ func (l *Log) Close(ctx context.Context) error {
 		l.mu.Unlock()
 		close(l.stop)
 	})
+
 	select {
 	case <-l.done:
 		return nil
@@ -200,40 +215,54 @@ func (l *Log) Close(ctx context.Context) error {
 func (l *Log) run(out *output) {
 	defer close(l.done)
 	defer func() { _ = out.close() }() // all lines are written or counted as lost
-	pause := time.NewTimer(0)
-	<-pause.C
+
+	timer := time.NewTimer(0)
+	<-timer.C
+
 	var spare []byte
-	for ending := false; ; {
-		if !ending {
-			select {
-			case <-l.wake:
-				pause.Reset(batchInterval)
-				select {
-				case <-pause.C:
-				case <-l.wake:
-					pause.Stop()
-				case <-l.stop:
-					ending = true
-				}
-			case <-l.stop:
-				ending = true
-			}
+	for closing := false; ; {
+		if !closing {
+			closing = l.awaitBatch(timer)
 		}
+
 		if next := l.reopened.Swap(nil); next != nil {
 			_ = out.close() // all lines are written or counted as lost
 			out = next
 		}
+
 		l.mu.Lock()
-		lines, n := l.queue, l.queued
-		l.queue, l.queued = spare[:0], 0
+		lines := l.queue
+		n := l.queued
+		l.queue = spare[:0]
+		l.queued = 0
 		l.mu.Unlock()
+
 		if n > 0 {
 			l.flush(out, lines, n)
-		} else if ending {
+		} else if closing {
 			return
 		}
 		spare = lines
 	}
+}
+
+// awaitBatch waits for a line, and then up to batchInterval for more. It returns true if Close ended the wait.
+func (l *Log) awaitBatch(timer *time.Timer) (closing bool) {
+	select {
+	case <-l.wake:
+	case <-l.stop:
+		return true
+	}
+
+	timer.Reset(batchInterval)
+	select {
+	case <-timer.C:
+	case <-l.wake:
+		timer.Stop()
+	case <-l.stop:
+		return true
+	}
+	return false
 }
 
 // flush writes n lines. It drops them if the write fails, because requests must not wait for a full disk.
@@ -246,11 +275,13 @@ func (l *Log) flush(out *output, lines []byte, n int) {
 		}
 		out.partial = false
 	}
+
 	wrote, err := out.Write(lines)
 	if err == nil {
 		l.written.Add(uint64(n))
 		return
 	}
+
 	whole := bytes.Count(lines[:wrote], []byte{'\n'})
 	out.partial = wrote > 0 && lines[wrote-1] != '\n'
 	l.written.Add(uint64(whole))

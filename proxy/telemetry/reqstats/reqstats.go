@@ -58,14 +58,15 @@ type Series struct {
 }
 
 // Series creates a series. endpoint is "METHOD /pattern", or empty for unrouted requests.
-func (r *Recorder) Series(domain, endpoint string) *Series {
+func (r *Recorder) Series(api, endpoint string) *Series {
 	if r == nil {
 		return nil
 	}
 	if len(endpoint) > maxEndpoint {
 		endpoint = Other
 	}
-	s := &Series{recorder: r, api: domain, endpoint: endpoint}
+
+	s := &Series{recorder: r, api: api, endpoint: endpoint}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.live[s] = false
@@ -88,12 +89,14 @@ func (s *Series) Record(o Outcome) {
 	if s == nil {
 		return
 	}
+
 	micros := uint64(max(0, o.Took.Microseconds()))
 	s.count(bucketOf(micros))
 	s.micros.Add(micros)
 	if o.BytesOut > 0 {
 		s.bytesOut.Add(uint64(o.BytesOut))
 	}
+
 	if o.ByGateway {
 		s.byGateway.Add(1)
 	}
@@ -105,12 +108,14 @@ func (s *Series) Record(o Outcome) {
 	if o.Status >= 500 {
 		s.serverErrors.Add(1)
 	}
+
 	// Update these last, so that a reader that sees the request also sees its other values.
 	if o.Status < 400 {
 		s.successes.Add(1)
 	} else {
 		s.failures.Add(1)
 	}
+
 	// The recorder sets dropped before its final read, so either it sees this request or we see the flag.
 	if s.dropped.Load() {
 		s.recorder.adopt(s)
@@ -138,11 +143,12 @@ func (r *Recorder) adopt(s *Series) {
 // Take reports and resets all counts. A request that completes concurrently is counted by either this call or
 // the next, and its latency and bytes may be reported by a different call than its count. The same endpoint may
 // be reported more than once.
-func (r *Recorder) Take(each func(domain, endpoint string, c *Counts)) {
+func (r *Recorder) Take(visit func(api, endpoint string, c *Counts)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for s, retired := range r.live {
-		if s.quiet() {
+		if s.isIdle() {
 			if !retired {
 				continue
 			}
@@ -150,34 +156,34 @@ func (r *Recorder) Take(each func(domain, endpoint string, c *Counts)) {
 			s.dropped.Store(true)
 		}
 		if c := s.counts(swap64, swap32); !c.Empty() {
-			each(s.api, s.endpoint, &c)
+			visit(s.api, s.endpoint, &c)
 		}
 	}
 }
 
 // Read reports an API's counts since the last Take without resetting them. The same endpoint may be reported
 // more than once.
-func (r *Recorder) Read(domain string, each func(endpoint string, c *Counts)) {
-	r.read(func(s *Series) bool { return s.api == domain }, func(_, endpoint string, c *Counts) { each(endpoint, c) })
+func (r *Recorder) Read(api string, visit func(endpoint string, c *Counts)) {
+	r.read(func(s *Series) bool { return s.api == api }, func(_, endpoint string, c *Counts) { visit(endpoint, c) })
 }
 
 // ReadAll is like Read, for all APIs.
-func (r *Recorder) ReadAll(each func(domain, endpoint string, c *Counts)) {
-	r.read(func(*Series) bool { return true }, each)
+func (r *Recorder) ReadAll(visit func(api, endpoint string, c *Counts)) {
+	r.read(func(*Series) bool { return true }, visit)
 }
 
-func (r *Recorder) read(wanted func(*Series) bool, each func(domain, endpoint string, c *Counts)) {
+func (r *Recorder) read(wanted func(*Series) bool, visit func(api, endpoint string, c *Counts)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for s := range r.live {
-		if wanted(s) && !s.quiet() {
+		if wanted(s) && !s.isIdle() {
 			c := s.counts((*atomic.Uint64).Load, (*atomic.Uint32).Load)
-			each(s.api, s.endpoint, &c)
+			visit(s.api, s.endpoint, &c)
 		}
 	}
 }
 
-func (s *Series) quiet() bool { return s.successes.Load()|s.failures.Load() == 0 }
+func (s *Series) isIdle() bool { return s.successes.Load()|s.failures.Load() == 0 }
 
 func swap64(a *atomic.Uint64) uint64 { return a.Swap(0) }
 
@@ -191,12 +197,21 @@ func swap32(a *atomic.Uint32) uint32 {
 
 // counts reads the series using the given load or swap functions.
 func (s *Series) counts(get64 func(*atomic.Uint64) uint64, get32 func(*atomic.Uint32) uint32) Counts {
-	c := Counts{Successes: get64(&s.successes), Failures: get64(&s.failures), ByGateway: get64(&s.byGateway), ServerErrors: get64(&s.serverErrors), Micros: get64(&s.micros), BytesOut: get64(&s.bytesOut)}
+	c := Counts{
+		Successes:    get64(&s.successes),
+		Failures:     get64(&s.failures),
+		ByGateway:    get64(&s.byGateway),
+		ServerErrors: get64(&s.serverErrors),
+		Micros:       get64(&s.micros),
+		BytesOut:     get64(&s.bytesOut),
+	}
+
 	for i, code := range apierror.Codes { // in ascending order
 		if n := get32(&s.rejections[i]); n > 0 {
 			c.Rejections = append(c.Rejections, Count{uint32(code), uint64(n)})
 		}
 	}
+
 	for octave := range s.times {
 		counts := s.times[octave].Load()
 		if counts == nil {
@@ -255,13 +270,16 @@ func merge(a, b []Count) []Count {
 	if len(b) == 0 {
 		return a
 	}
+
 	sum := make([]Count, 0, len(a)+len(b))
 	for len(a) > 0 && len(b) > 0 {
 		switch cmp.Compare(a[0].Of, b[0].Of) {
 		case -1:
-			sum, a = append(sum, a[0]), a[1:]
+			sum = append(sum, a[0])
+			a = a[1:]
 		case 1:
-			sum, b = append(sum, b[0]), b[1:]
+			sum = append(sum, b[0])
+			b = b[1:]
 		default:
 			sum = append(sum, Count{a[0].Of, a[0].N + b[0].N})
 			a, b = a[1:], b[1:]
@@ -285,10 +303,11 @@ func (c *Counts) Quantile(q float64) time.Duration {
 	for _, b := range c.Times {
 		n += b.N
 	}
+
 	rank := uint64(math.Ceil(q * float64(n)))
 	for _, b := range c.Times {
 		if b.N >= rank {
-			return middle(int(b.Of))
+			return midpoint(int(b.Of))
 		}
 		rank -= b.N
 	}
@@ -319,12 +338,14 @@ func bucketOf(micros uint64) int {
 	return octave*perOctave + int(micros>>(octave-1)) - perOctave
 }
 
-// middle returns a bucket's midpoint.
-func middle(bucket int) time.Duration {
-	octave, rest := bucket/perOctave, bucket%perOctave
+// midpoint returns a bucket's midpoint.
+func midpoint(bucket int) time.Duration {
+	octave := bucket / perOctave
+	rest := bucket % perOctave
 	if octave == 0 {
 		return time.Duration(rest) * time.Microsecond
 	}
+
 	low := uint64(perOctave+rest) << (octave - 1)
 	width := uint64(1) << (octave - 1)
 	return time.Duration(low)*time.Microsecond + time.Duration(width-1)*time.Microsecond/2

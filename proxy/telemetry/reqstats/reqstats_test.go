@@ -158,7 +158,7 @@ func TestBuckets(t *testing.T) {
 	}
 	for range 100_000 {
 		micros := rand.Uint64N(maxMicros) >> rand.IntN(36)
-		mid := middle(bucketOf(micros))
+		mid := midpoint(bucketOf(micros))
 		off := mid - time.Duration(micros)*time.Microsecond
 		if off.Abs() > time.Duration(micros)*time.Microsecond/32 {
 			t.Fatalf("%d µs: the middle is %v", micros, mid)

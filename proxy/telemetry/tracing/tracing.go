@@ -34,11 +34,11 @@ import (
 const (
 	// maxQueue limits the spans waiting for export. Further spans are dropped.
 	maxQueue = 8192
-	// A batch is exported once it has batchSpans spans or has waited for batchTime.
-	batchSpans = 512
-	batchTime  = time.Second
-	// exportTime limits an export, including retries.
-	exportTime = 10 * time.Second
+	// A batch is exported once it has batchSpans spans or has waited for batchTimeout.
+	batchSpans   = 512
+	batchTimeout = time.Second
+	// exportTimeout limits an export, including retries.
+	exportTimeout = 10 * time.Second
 	// tracesPath is the OTLP traces path, relative to the collector's URL.
 	tracesPath = "/v1/traces"
 )
@@ -66,8 +66,9 @@ type Tracer struct {
 // CheckEndpoint validates a collector's URL.
 func CheckEndpoint(endpoint string) error {
 	u, err := url.Parse(endpoint)
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
 	switch {
-	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
+	case !isHTTP || u.Hostname() == "":
 		return fmt.Errorf("must be an http:// or https:// URL of an OTLP collector, such as http://127.0.0.1:4318")
 	case u.User != nil || u.RawQuery != "" || u.Fragment != "":
 		return fmt.Errorf("must not have a user, query or fragment; put credentials in OTEL_EXPORTER_OTLP_HEADERS")
@@ -90,28 +91,40 @@ func Open(ctx context.Context, cfg Config) (*Tracer, error) {
 	if err := CheckEndpoint(cfg.Endpoint); err != nil {
 		return nil, err
 	}
+
 	client, err := otlptracehttp.New(ctx,
 		otlptracehttp.WithEndpointURL(tracesURL(cfg.Endpoint)),
-		otlptracehttp.WithTimeout(exportTime),
-		otlptracehttp.WithRetry(otlptracehttp.RetryConfig{Enabled: true, InitialInterval: 500 * time.Millisecond, MaxInterval: 2 * time.Second, MaxElapsedTime: exportTime}),
+		otlptracehttp.WithTimeout(exportTimeout),
+		otlptracehttp.WithRetry(otlptracehttp.RetryConfig{
+			Enabled:         true,
+			InitialInterval: 500 * time.Millisecond,
+			MaxInterval:     2 * time.Second,
+			MaxElapsedTime:  exportTimeout,
+		}),
 	)
 	if err != nil {
 		return nil, err
 	}
-	own := resource.NewSchemaless(semconv.ServiceName("tollgate"), semconv.ServiceVersion(cfg.Version), semconv.ServiceInstanceID(cfg.NodeID))
+
+	defaults := resource.NewSchemaless(
+		semconv.ServiceName("tollgate"),
+		semconv.ServiceVersion(cfg.Version),
+		semconv.ServiceInstanceID(cfg.NodeID),
+	)
 	// OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES take precedence.
-	self, err := resource.Merge(own, resource.Environment())
+	service, err := resource.Merge(defaults, resource.Environment())
 	if err != nil {
 		return nil, fmt.Errorf("OTEL_RESOURCE_ATTRIBUTES: %w", err)
 	}
-	n := &counts{}
-	t := &Tracer{counts: n, provider: sdktrace.NewTracerProvider(
+
+	spanCounts := &counts{}
+	t := &Tracer{counts: spanCounts, provider: sdktrace.NewTracerProvider(
 		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(cfg.Ratio))),
-		sdktrace.WithResource(self),
-		sdktrace.WithSpanProcessor(n),
-		sdktrace.WithBatcher(&exporter{SpanExporter: client, counts: n, log: cfg.Logger},
+		sdktrace.WithResource(service),
+		sdktrace.WithSpanProcessor(spanCounts),
+		sdktrace.WithBatcher(&exporter{SpanExporter: client, counts: spanCounts, log: cfg.Logger},
 			sdktrace.WithMaxQueueSize(maxQueue), sdktrace.WithMaxExportBatchSize(batchSpans),
-			sdktrace.WithBatchTimeout(batchTime), sdktrace.WithExportTimeout(exportTime)),
+			sdktrace.WithBatchTimeout(batchTimeout), sdktrace.WithExportTimeout(exportTimeout)),
 	)}
 	t.tracer = t.provider.Tracer("github.com/tollgate/tollgate")
 	return t, nil
@@ -125,8 +138,8 @@ func (t *Tracer) Close(ctx context.Context) error {
 	return nil
 }
 
-// parentage propagates traceparent and tracestate.
-var parentage propagation.TraceContext
+// propagator propagates traceparent and tracestate.
+var propagator propagation.TraceContext
 
 // carrier holds the traceparent and tracestate values.
 type carrier struct{ parent, state string }
@@ -156,7 +169,7 @@ func (c *carrier) Keys() []string { return []string{"traceparent", "tracestate"}
 func (t *Tracer) Begin(at time.Time, parent, state []byte) telemetry.Trace {
 	ctx := context.Background()
 	if len(parent) > 0 {
-		ctx = parentage.Extract(ctx, &carrier{string(parent), string(state)})
+		ctx = propagator.Extract(ctx, &carrier{string(parent), string(state)})
 	}
 	// The span is renamed once the endpoint is known.
 	ctx, span := t.tracer.Start(ctx, "HTTP", trace.WithTimestamp(at), trace.WithSpanKind(trace.SpanKindServer))
@@ -165,7 +178,7 @@ func (t *Tracer) Begin(at time.Time, parent, state []byte) telemetry.Trace {
 
 // Attributes that the semantic conventions don't cover.
 const (
-	keyDomain     = attribute.Key("tollgate.domain")
+	keyAPI        = attribute.Key("tollgate.domain")
 	keyPlugin     = attribute.Key("tollgate.plugin")
 	keyResultCode = attribute.Key("tollgate.result_code")
 	keyRequestID  = attribute.Key("tollgate.request_id")
@@ -183,40 +196,45 @@ type requestSpan struct {
 func (c *requestSpan) ID() string { return c.span.SpanContext().TraceID().String() }
 
 // Responded implements telemetry.Trace.
-func (c *requestSpan) Responded(t *telemetry.Outcome) {
+func (c *requestSpan) Responded(o *telemetry.Outcome) {
 	if !c.span.IsRecording() {
 		return
 	}
-	path, _, _ := bytes.Cut(t.Path, []byte{'?'}) // spans never include the query
-	_, pattern := config.SplitEndpointID(t.Endpoint)
-	if t.Tool != "" {
+
+	path, _, _ := bytes.Cut(o.Path, []byte{'?'}) // spans never include the query
+	_, pattern := config.SplitEndpointID(o.Endpoint)
+	if o.Tool != "" {
 		pattern, _ = config.SplitToolID(pattern)
 	}
-	attributes := append(methodAttributes(t.Method),
-		semconv.URLScheme(t.Scheme), semconv.URLPath(string(path)),
-		semconv.HTTPResponseStatusCode(t.Status), semconv.ClientAddress(string(t.ClientAddress)),
-		keyRequestID.String(string(t.RequestID)),
+
+	attributes := append(methodAttributes(o.Method),
+		semconv.URLScheme(o.Scheme), semconv.URLPath(string(path)),
+		semconv.HTTPResponseStatusCode(o.Status), semconv.ClientAddress(string(o.ClientAddress)),
+		keyRequestID.String(string(o.RequestID)),
 	)
-	attributes = append(attributes, serverOf(string(t.Host))...)
-	name := spanName(t.Method)
+	attributes = append(attributes, serverAttributes(string(o.Host))...)
+
+	name := spanName(o.Method)
 	if pattern != "" {
-		route := "/" + t.API + pattern
+		route := "/" + o.API + pattern
 		name += " " + route
 		attributes = append(attributes, semconv.HTTPRoute(route))
 	}
-	if t.API != "" {
-		attributes = append(attributes, keyDomain.String(t.API))
+
+	if o.API != "" {
+		attributes = append(attributes, keyAPI.String(o.API))
 	}
-	if t.Plugin != "" {
-		attributes = append(attributes, keyPlugin.String(t.Plugin))
+	if o.Plugin != "" {
+		attributes = append(attributes, keyPlugin.String(o.Plugin))
 	}
-	if t.ResultCode != 0 {
-		attributes = append(attributes, keyResultCode.Int(t.ResultCode))
+	if o.ResultCode != 0 {
+		attributes = append(attributes, keyResultCode.Int(o.ResultCode))
 	}
-	if t.Status >= 500 { // client errors are not errors of a server span
-		attributes = append(attributes, semconv.ErrorTypeKey.String(strconv.Itoa(t.Status)))
+	if o.Status >= 500 { // client errors are not errors of a server span
+		attributes = append(attributes, semconv.ErrorTypeKey.String(strconv.Itoa(o.Status)))
 		c.span.SetStatus(codes.Error, "")
 	}
+
 	c.span.SetName(name)
 	c.span.SetAttributes(attributes...)
 }
@@ -255,43 +273,53 @@ func methodAttributes(method string) []attribute.KeyValue {
 // Request implements plugin.Trace.
 func (c *requestSpan) Request(name string, r *upstream.Request) plugin.Span {
 	ctx, span := c.tracer.Start(c.ctx, spanName(r.Method), trace.WithSpanKind(trace.SpanKindClient))
-	var to carrier
-	parentage.Inject(ctx, &to)
-	r.Trace = append(append(append(r.Trace[:0], "traceparent: "...), to.parent...), "\r\n"...)
-	if to.state != "" {
-		r.Trace = append(append(append(r.Trace, "tracestate: "...), to.state...), "\r\n"...)
+	var headers carrier
+	propagator.Inject(ctx, &headers)
+
+	r.Trace = append(r.Trace[:0], "traceparent: "...)
+	r.Trace = append(r.Trace, headers.parent...)
+	r.Trace = append(r.Trace, "\r\n"...)
+	if headers.state != "" {
+		r.Trace = append(r.Trace, "tracestate: "...)
+		r.Trace = append(r.Trace, headers.state...)
+		r.Trace = append(r.Trace, "\r\n"...)
 	}
-	return request{span, name}
+	return backendSpan{span, name}
 }
 
-// request implements plugin.Span with a client span.
-type request struct {
+// backendSpan implements plugin.Span with a client span.
+type backendSpan struct {
 	span   trace.Span
 	plugin string
 }
 
+var defaultPorts = map[string]string{"http": "80", "https": "443"}
+
 // End implements plugin.Span.
-func (q request) End(server plugin.URLer, r *upstream.Request, status int, resent bool, err error) {
+func (q backendSpan) End(server plugin.URLer, r *upstream.Request, status int, resent bool, err error) {
 	defer q.span.End()
 	if !q.span.IsRecording() {
 		return
 	}
+
 	attributes := append(methodAttributes(r.Method), keyPlugin.String(q.plugin))
 	full := server.URL(r.Path, nil) // the query may contain keys
 	if u, err := url.Parse(full); err == nil && full != "" {
 		attributes = append(attributes, semconv.URLFull(full))
 		host := u.Host
 		if u.Port() == "" {
-			host = net.JoinHostPort(u.Hostname(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
+			host = net.JoinHostPort(u.Hostname(), defaultPorts[u.Scheme])
 		}
-		attributes = append(attributes, serverOf(host)...)
+		attributes = append(attributes, serverAttributes(host)...)
 	}
+
 	if status != 0 {
 		attributes = append(attributes, semconv.HTTPResponseStatusCode(status))
 	}
 	if resent {
 		attributes = append(attributes, semconv.HTTPRequestResendCount(1))
 	}
+
 	switch {
 	case err != nil:
 		attributes = append(attributes, semconv.ErrorTypeKey.String(reasonOf(err)))
@@ -316,8 +344,8 @@ func reasonOf(err error) string {
 	return "_OTHER"
 }
 
-// serverOf returns the attributes for a host and port.
-func serverOf(host string) []attribute.KeyValue {
+// serverAttributes returns the attributes for a host and port.
+func serverAttributes(host string) []attribute.KeyValue {
 	name, port, err := net.SplitHostPort(host)
 	if err != nil {
 		if host == "" {
@@ -325,6 +353,7 @@ func serverOf(host string) []attribute.KeyValue {
 		}
 		return []attribute.KeyValue{semconv.ServerAddress(host)}
 	}
+
 	attributes := []attribute.KeyValue{semconv.ServerAddress(name)}
 	if n, err := strconv.Atoi(port); err == nil {
 		attributes = append(attributes, semconv.ServerPort(n))
@@ -339,12 +368,17 @@ type counts struct{ ended, sent, failed atomic.Uint64 }
 func (t *Tracer) Register(reg prometheus.Registerer) error {
 	counter := func(state string, n *atomic.Uint64) error {
 		return reg.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name:        "tollgate_trace_spans_total",
-			Help:        "Trace spans by state: ended (recorded), sent (accepted by the collector) or failed. The remainder are queued, or were dropped because the queue was full.",
+			Name: "tollgate_trace_spans_total",
+			Help: "Trace spans by state: ended (recorded), sent (accepted by the collector) or failed. " +
+				"The remainder are queued, or were dropped because the queue was full.",
 			ConstLabels: prometheus.Labels{"state": state},
 		}, func() float64 { return float64(n.Load()) }))
 	}
-	return errors.Join(counter("ended", &t.counts.ended), counter("sent", &t.counts.sent), counter("failed", &t.counts.failed))
+	return errors.Join(
+		counter("ended", &t.counts.ended),
+		counter("sent", &t.counts.sent),
+		counter("failed", &t.counts.failed),
+	)
 }
 
 // OnStart implements sdktrace.SpanProcessor.
@@ -378,6 +412,7 @@ func (e *exporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpa
 		e.counts.sent.Add(uint64(len(spans)))
 		return nil
 	}
+
 	e.counts.failed.Add(uint64(len(spans)))
 	if time.Since(e.warned) >= time.Minute {
 		e.warned = time.Now()
