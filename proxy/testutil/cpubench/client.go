@@ -32,6 +32,7 @@ func (c *Client) Ask(t testing.TB, request, end []byte) {
 	if _, err := c.Write(request); err != nil {
 		t.Fatal(err)
 	}
+
 	for n := 0; ; {
 		m, err := c.Read(c.buf[n:])
 		if err != nil {
@@ -59,25 +60,31 @@ func Serve(t testing.TB, body string) string {
 // ServeOn is Serve on a listener, which it closes when the test ends.
 func ServeOn(t testing.TB, ln net.Listener, body string) {
 	t.Cleanup(func() { _ = ln.Close() })
-	say := fmt.Appendf(nil, "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nDate: Mon, 02 Jan 2006 15:04:05 GMT\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
+	response := fmt.Appendf(nil, "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\n"+
+		"Date: Mon, 02 Jan 2006 15:04:05 GMT\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
+
 	go func() {
 		for {
 			c, err := ln.Accept()
 			if err != nil {
 				return
 			}
-			go func() {
-				defer c.Close()
-				buf := make([]byte, 4<<10)
-				for {
-					if _, err := c.Read(buf); err != nil {
-						return
-					}
-					if _, err := c.Write(say); err != nil {
-						return
-					}
-				}
-			}()
+			go serveConn(c, response)
 		}
 	}()
+}
+
+// serveConn writes the response after every read, until the connection fails.
+func serveConn(c net.Conn, response []byte) {
+	defer c.Close()
+
+	buf := make([]byte, 4<<10)
+	for {
+		if _, err := c.Read(buf); err != nil {
+			return
+		}
+		if _, err := c.Write(response); err != nil {
+			return
+		}
+	}
 }

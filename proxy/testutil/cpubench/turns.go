@@ -11,7 +11,10 @@ import (
 )
 
 // In each round, all clients run concurrently and each of them sends the same number of requests.
-const clients, each = 8, 500
+const (
+	clients           = 8
+	requestsPerClient = 500
+)
 
 // Load is a set of clients that repeatedly send the same request.
 type Load struct {
@@ -37,13 +40,13 @@ func (l *Load) round(b *testing.B) float64 {
 	var wg sync.WaitGroup
 	for _, c := range l.Clients {
 		wg.Go(func() {
-			for range each {
+			for range requestsPerClient {
 				c.Ask(b, l.request, l.end)
 			}
 		})
 	}
 	wg.Wait()
-	return float64((CPUTime(b) - before).Microseconds()) / float64(each*len(l.Clients))
+	return float64((CPUTime(b) - before).Microseconds()) / float64(requestsPerClient*len(l.Clients))
 }
 
 // Take alternates between the loads until the benchmark ends. After each round, it passes every load's CPU time
@@ -53,6 +56,7 @@ func Take(b *testing.B, kinds []*Load, round func(us []float64)) {
 	for _, l := range kinds {
 		l.round(b) // warm up the buffers
 	}
+
 	for b.Loop() {
 		for i, l := range kinds {
 			us[i] = l.round(b)
@@ -67,9 +71,11 @@ func Take(b *testing.B, kinds []*Load, round func(us []float64)) {
 func Compare(b *testing.B, direct, without, with *Load, nameWithout, nameWith string) {
 	var off, on, ratio []float64
 	Take(b, []*Load{direct, without, with}, func(us []float64) {
-		off, on = append(off, us[1]-us[0]), append(on, us[2]-us[0])
+		off = append(off, us[1]-us[0])
+		on = append(on, us[2]-us[0])
 		ratio = append(ratio, 100*(us[2]-us[0])/(us[1]-us[0]))
 	})
+
 	b.ReportMetric(Median(off), nameWithout+"-cpu-µs/req")
 	b.ReportMetric(Median(on), nameWith+"-cpu-µs/req")
 	b.ReportMetric(Median(ratio), nameWith+"-%-of-"+nameWithout)
