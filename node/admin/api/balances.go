@@ -132,6 +132,7 @@ func (c *Client) Balances(ctx context.Context, product, after string) (page Bala
 	if after != "" {
 		rq.Query = url.Values{"after": {after}}
 	}
+
 	got, err := c.Do(ctx, rq)
 	if err != nil {
 		return page, err

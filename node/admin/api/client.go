@@ -87,7 +87,9 @@ func (c *Client) Do(ctx context.Context, rq Request) (*Answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if resp.Status != http.StatusOK || !json.Valid(resp.Body) && resp.header.Get("Content-Type") != TypeYAML {
+
+	succeeded := resp.Status == http.StatusOK && (json.Valid(resp.Body) || resp.header.Get("Content-Type") == TypeYAML)
+	if !succeeded {
 		return nil, newError(resp)
 	}
 	return &Answer{resp.Body, resp.header.Get("ETag")}, nil
@@ -103,6 +105,7 @@ func (c *Client) Call(ctx context.Context, method, path string, body, response a
 		}
 		rq.Body = raw
 	}
+
 	got, err := c.Do(ctx, rq)
 	if err != nil || response == nil {
 		return err
@@ -120,17 +123,8 @@ type response struct {
 	header http.Header
 }
 
-func (c *Client) roundTrip(ctx context.Context, rq Request) (*response, error) {
-	target := strings.TrimRight(c.URL, "/") + rq.Path
-	if len(rq.Query) > 0 {
-		target += "?" + rq.Query.Encode()
-	}
-	var sent atomic.Bool // set once a connection is available
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }})
-	req, err := http.NewRequestWithContext(ctx, rq.Method, target, bytes.NewReader(rq.Body))
-	if err != nil {
-		return nil, err
-	}
+// setHeaders sets the headers for the request's options.
+func (rq Request) setHeaders(req *http.Request) {
 	if rq.Body != nil {
 		req.Header.Set("Content-Type", rq.contentType())
 	}
@@ -149,14 +143,38 @@ func (c *Client) roundTrip(ctx context.Context, rq Request) (*response, error) {
 	if rq.CreateOnly {
 		req.Header.Set("If-None-Match", "*")
 	}
+}
+
+// authorize adds the client's token to a request.
+func (c *Client) authorize(req *http.Request) {
 	if c.Token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.Token)
 	}
+}
+
+func (c *Client) roundTrip(ctx context.Context, rq Request) (*response, error) {
+	target := strings.TrimRight(c.URL, "/") + rq.Path
+	if len(rq.Query) > 0 {
+		target += "?" + rq.Query.Encode()
+	}
+
+	var sent atomic.Bool // set once a connection is available
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { sent.Store(true) },
+	})
+	req, err := http.NewRequestWithContext(ctx, rq.Method, target, bytes.NewReader(rq.Body))
+	if err != nil {
+		return nil, err
+	}
+	rq.setHeaders(req)
+	c.authorize(req)
+
 	resp, err := c.HTTP.Do(req)
 	if err != nil {
 		return nil, &LostError{sent.Load(), withoutURL(err)}
 	}
 	defer resp.Body.Close()
+
 	limit := c.MaxAnswer
 	if limit == 0 {
 		limit = maxResponseBytes
@@ -197,7 +215,12 @@ func (c *Client) Transfer(ctx context.Context, id string) error {
 
 // Deploy saves and deploys a spec.
 func (c *Client) Deploy(ctx context.Context, document []byte) (saved Saved, err error) {
-	response, err := c.Do(ctx, Request{Method: http.MethodPost, Path: DomainsPath, Query: url.Values{"deploy": {"true"}}, Body: document})
+	response, err := c.Do(ctx, Request{
+		Method: http.MethodPost,
+		Path:   DomainsPath,
+		Query:  url.Values{"deploy": {"true"}},
+		Body:   document,
+	})
 	if err != nil {
 		return saved, err
 	}
@@ -218,7 +241,9 @@ func (c *Client) Ready(ctx context.Context) (checks string, ready bool, err erro
 	if err != nil {
 		return "", false, err
 	}
-	if r.Status != http.StatusOK && r.Status != http.StatusServiceUnavailable || !strings.HasPrefix(r.header.Get("Content-Type"), "text/plain") {
+
+	isReadiness := r.Status == http.StatusOK || r.Status == http.StatusServiceUnavailable
+	if !isReadiness || !strings.HasPrefix(r.header.Get("Content-Type"), "text/plain") {
 		return "", false, newError(r)
 	}
 	return string(r.Body), r.Status == http.StatusOK, nil
@@ -239,6 +264,7 @@ func (c *Client) Metrics(ctx context.Context, names ...string) ([]byte, error) {
 	if len(names) > 0 {
 		query["name[]"] = names
 	}
+
 	r, err := c.roundTrip(ctx, Request{Method: http.MethodGet, Path: MetricsPath, Query: query})
 	if err != nil {
 		return nil, err
@@ -249,27 +275,39 @@ func (c *Client) Metrics(ctx context.Context, names ...string) ([]byte, error) {
 	return r.Body, nil
 }
 
+// openStream sends a GET request without a timeout, and returns the body of a successful response. The caller must
+// close it.
+func (c *Client) openStream(ctx context.Context, path string) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimRight(c.URL, "/")+path, nil)
+	if err != nil {
+		return nil, err
+	}
+	c.authorize(req)
+
+	client := *c.HTTP
+	client.Timeout = 0
+	resp, err := client.Do(req)
+	if err != nil {
+		return nil, &LostError{false, withoutURL(err)}
+	}
+
+	if resp.StatusCode != http.StatusOK {
+		defer resp.Body.Close()
+		body, _ := io.ReadAll(io.LimitReader(resp.Body, maxEventBytes))
+		return nil, newError(&response{resp.StatusCode, body, resp.Header})
+	}
+	return resp.Body, nil
+}
+
 // Backup writes a backup to w and returns its size in bytes. It returns the same errors as Do.
 func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimRight(c.URL, "/")+BackupPath, nil)
+	body, err := c.openStream(ctx, BackupPath)
 	if err != nil {
 		return 0, err
 	}
-	if c.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+c.Token)
-	}
-	endless := *c.HTTP
-	endless.Timeout = 0
-	resp, err := endless.Do(req)
-	if err != nil {
-		return 0, &LostError{false, withoutURL(err)}
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		body, _ := io.ReadAll(io.LimitReader(resp.Body, maxEventBytes))
-		return 0, newError(&response{resp.StatusCode, body, resp.Header})
-	}
-	size, err := io.Copy(w, resp.Body)
+	defer body.Close()
+
+	size, err := io.Copy(w, body)
 	if err != nil {
 		return size, &LostError{true, fmt.Errorf("the backup was interrupted: %w", err)}
 	}
@@ -279,48 +317,39 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
 // maxEventBytes is the maximum line length in an event stream.
 const maxEventBytes = 1 << 20
 
-// Events calls the tell callback for each event, until the callback fails, the stream is interrupted or ctx is
+// Events calls the handle callback for each event, until the callback fails, the stream is interrupted or ctx is
 // canceled. It returns nil on cancellation. Otherwise it returns the callback's error, or one of the errors
 // that Do returns.
-func (c *Client) Events(ctx context.Context, tell func(Event) error) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimRight(c.URL, "/")+EventsPath, nil)
+func (c *Client) Events(ctx context.Context, handle func(Event) error) error {
+	body, err := c.openStream(ctx, EventsPath)
 	if err != nil {
 		return err
 	}
-	if c.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+c.Token)
-	}
-	endless := *c.HTTP
-	endless.Timeout = 0
-	resp, err := endless.Do(req)
-	if err != nil {
-		return &LostError{false, withoutURL(err)}
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		body, _ := io.ReadAll(io.LimitReader(resp.Body, maxEventBytes))
-		return newError(&response{resp.StatusCode, body, resp.Header})
-	}
-	lines := bufio.NewScanner(resp.Body)
+	defer body.Close()
+
+	lines := bufio.NewScanner(body)
 	lines.Buffer(nil, maxEventBytes)
 	for lines.Scan() {
 		data, ok := strings.CutPrefix(lines.Text(), "data: ")
 		if !ok {
 			continue
 		}
+
 		var e Event
 		if err := json.Unmarshal([]byte(data), &e); err != nil {
 			return fmt.Errorf("decoding an event: %w", err)
 		}
-		if err := tell(e); err != nil {
+		if err := handle(e); err != nil {
 			return err
 		}
 	}
+
 	if ctx.Err() != nil {
 		return nil
 	}
 	if lines.Err() == nil {
-		return &LostError{true, errors.New("the node ended the event stream, because it is stopping or no longer accepts the token")}
+		err := errors.New("the node ended the event stream, because it is stopping or no longer accepts the token")
+		return &LostError{true, err}
 	}
 	return &LostError{true, fmt.Errorf("the event stream was interrupted: %w", lines.Err())}
 }

@@ -45,7 +45,13 @@ func (c *Client) CreateConsumer(ctx context.Context, key string, consumer NewCon
 	if err != nil {
 		return created, err
 	}
-	response, err := c.Do(ctx, Request{Method: http.MethodPut, Path: ConsumerPath(key, consumer.ID), Body: body, CreateOnly: true})
+
+	response, err := c.Do(ctx, Request{
+		Method:     http.MethodPut,
+		Path:       ConsumerPath(key, consumer.ID),
+		Body:       body,
+		CreateOnly: true,
+	})
 	if err != nil {
 		return created, err
 	}
@@ -85,7 +91,8 @@ type ConsumerRows struct {
 const Never = "never"
 
 // KeptExpiryHint ends the warning about an expiry that was ignored because of KeepExpiries.
-const KeptExpiryHint = "only a column that is named expires, or chosen with --column expires=NAME, shortens the life of an existing key"
+const KeptExpiryHint = "only a column that is named expires, or chosen with --column expires=NAME, " +
+	"shortens the life of an existing key"
 
 // Limits for one bulk import.
 const (

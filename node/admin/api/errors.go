@@ -41,7 +41,10 @@ func newError(r *response) *Error {
 		e.Message = strings.TrimSpace(string(r.Body))
 		return e
 	}
-	e.Code, e.Message, e.Problems = envelope.Header.ResultCode, envelope.Header.ResultMessage, envelope.Errors
+
+	e.Code = envelope.Header.ResultCode
+	e.Message = envelope.Header.ResultMessage
+	e.Problems = envelope.Errors
 	return e
 }
 

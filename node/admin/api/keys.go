@@ -134,7 +134,9 @@ func (c *Client) Keys(ctx context.Context, domain, consumer string) ([]Key, erro
 }
 
 // PutKey changes an API key's expiry, budget or name.
-func (c *Client) PutKey(ctx context.Context, domain, consumer, prefix string, change KeyChange) (changed ChangedKey, err error) {
+func (c *Client) PutKey(
+	ctx context.Context, domain, consumer, prefix string, change KeyChange,
+) (changed ChangedKey, err error) {
 	err = c.Call(ctx, http.MethodPut, KeyPath(domain, consumer, prefix), change, &changed)
 	return changed, err
 }

@@ -87,7 +87,13 @@ const (
 )
 
 // ProblemKinds lists all kinds, worst first.
-var ProblemKinds = []string{ProblemBackendDown, ProblemServerErrors, ProblemQuotaExhausted, ProblemClientErrors, ProblemQuotaNearEnd}
+var ProblemKinds = []string{
+	ProblemBackendDown,
+	ProblemServerErrors,
+	ProblemQuotaExhausted,
+	ProblemClientErrors,
+	ProblemQuotaNearEnd,
+}
 
 // NearestQuota is the quota, or per-caller counter, with the smallest fraction left.
 type NearestQuota struct {
