@@ -39,9 +39,14 @@ var files = func() map[string]file {
 		if err != nil || entry.IsDir() {
 			return err
 		}
+
 		body, err := static.ReadFile(name)
 		sum := sha256.Sum256(body)
-		all[strings.TrimPrefix(name, "static/")] = file{body, mime.TypeByExtension(path.Ext(name)), `"` + hex.EncodeToString(sum[:8]) + `"`}
+		all[strings.TrimPrefix(name, "static/")] = file{
+			body:      body,
+			mediaType: mime.TypeByExtension(path.Ext(name)),
+			tag:       `"` + hex.EncodeToString(sum[:8]) + `"`,
+		}
 		return err
 	})
 	if err != nil { // cannot happen: the files are embedded
@@ -58,6 +63,7 @@ func Handler(missing http.HandlerFunc) http.HandlerFunc {
 			http.Redirect(w, r, Path, http.StatusPermanentRedirect)
 			return
 		}
+
 		if name == "" {
 			name = "index.html"
 		}
@@ -66,6 +72,7 @@ func Handler(missing http.HandlerFunc) http.HandlerFunc {
 			missing(w, r)
 			return
 		}
+
 		h := w.Header()
 		h.Set("Content-Type", f.mediaType)
 		h.Set("Content-Security-Policy", policy)
