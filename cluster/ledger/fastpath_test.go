@@ -165,7 +165,7 @@ func TestRejectionIsOfItsWindow(t *testing.T) {
 	g.sendAllBatches()
 	wantOutcomes(t, "in the next window", []*testRequest{one}, admittedByLog)
 	g.PhasesChanged(late)
-	wantOutcomes(t, "told of the one before", []*testRequest{g.request("")}, admittedLocally)
+	wantOutcomes(t, "notified of the previous one", []*testRequest{g.request("")}, admittedLocally)
 	if lc := g.counters[counterID(1)]; lc.phase != quota.Leasing {
 		t.Errorf("the window that runs is %v", lc.phase)
 	}
@@ -231,7 +231,7 @@ func TestSystemClock(t *testing.T) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatal("the clock stands still")
+			t.Fatal("the clock does not advance")
 		}
 	}
 }

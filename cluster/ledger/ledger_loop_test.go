@@ -178,7 +178,7 @@ func TestCloseWithABatchUnderWay(t *testing.T) {
 	g.hold = make(chan struct{})
 	g.start()
 	got := g.takeConcurrently(1, "")
-	poll.Until(t, "a frame is under way", func() error { return poll.That(g.hasBatchInFlight()) })
+	poll.Until(t, "a batch is in flight", func() error { return poll.That(g.hasBatchInFlight()) })
 	late := g.takeConcurrently(2, "")
 	poll.Until(t, "two calls wait", func() error { return poll.Equal(g.queued(), 2) })
 	closed := make(chan struct{})
@@ -197,7 +197,7 @@ func TestCloseWithABatchUnderWay(t *testing.T) {
 	close(g.hold)
 	<-closed
 	if admitted, _, _ := countResults(t, got, 1); admitted != 1 {
-		t.Error("the request that was under way is not admitted")
+		t.Error("the request that was in flight is not admitted")
 	}
 	if admitted, _, _ := countResults(t, late, 2); admitted != 2 {
 		t.Errorf("%d of the 2 requests that waited are admitted", admitted)
@@ -217,7 +217,7 @@ func closeWithoutALeader(t *testing.T) (took time.Duration) {
 	g.hold = make(chan struct{})
 	g.start()
 	under := g.takeConcurrently(1, "")
-	poll.Until(t, "a frame is under way", func() error { return poll.That(g.hasBatchInFlight()) })
+	poll.Until(t, "a batch is in flight", func() error { return poll.That(g.hasBatchInFlight()) })
 	waiting := g.takeConcurrently(20, "")
 	poll.Until(t, "all wait", func() error { return poll.Equal(g.queued(), 20) })
 	ctx, cancel := context.WithCancel(t.Context())
@@ -442,7 +442,7 @@ func TestLockOrder(t *testing.T) {
 	select {
 	case <-done:
 	case <-time.After(timeout):
-		t.Fatal("the ledger stands still: it waits for the state machine, under its own lock")
+		t.Fatal("the ledger hangs: it waits for the state machine, under its own lock")
 	}
 }
 

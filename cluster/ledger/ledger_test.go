@@ -22,12 +22,12 @@ func TestFirstRequestAsksTheRestIsLocal(t *testing.T) {
 		!slices.Equal(f.Reports, []quota.Report{{Counter: counterID(1), Want: 4}}) {
 		t.Fatalf("the first batch is %+v", f)
 	}
-	wantOutcomes(t, "under way", []*testRequest{first}, stillWaiting)
+	wantOutcomes(t, "in flight", []*testRequest{first}, stillWaiting)
 	g.respond(f)
 	wantOutcomes(t, "answered", []*testRequest{first}, admittedByLog)
 	g.wantNoBatch("with a lease")
 	wantOutcomes(t, "of the lease", g.requests(3, ""), repeatOutcome(3, admittedLocally)...)
-	g.wantCounter("nobody has heard of them", 1, 1, 4, quota.Leasing)
+	g.wantCounter("they have not been reported", 1, 1, 4, quota.Leasing)
 	if f := g.sendBatch(); f == nil || f.Seq != 2 || len(f.Takes) != 0 || f.Reports[0].Spent != 3 || !f.Reports[0].Renew {
 		t.Errorf("ahead of need there is %+v, want a report of three spent", f)
 	}
@@ -95,7 +95,7 @@ func TestWaitingGoesFirst(t *testing.T) {
 // caller gives up. The request has paid for "e" from a lease and is waiting for the API's counter, of which one
 // unit is used and n2 holds four.
 func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
-	const early, underWay, asked = 0, 1, 2 // when the caller gives up; asked means while the second batch is in flight
+	const early, inFlight, asked = 0, 1, 2 // when the caller gives up; asked means while the second batch is in flight
 	for name, c := range map[string]struct {
 		limit uint64 // the API's limit while the request waits
 		says  quota.Report
@@ -104,9 +104,9 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 		back  uint32 // units that the log has taken and must get back
 	}{
 		"before the frame":          {limit: 7, goes: early},
-		"admitted":                  {limit: 7, goes: underWay, back: 1},
-		"refused":                   {limit: 3, says: quota.Report{Spent: 4}, goes: underWay},
-		"not decided":               {limit: 5, goes: underWay},
+		"admitted":                  {limit: 7, goes: inFlight, back: 1},
+		"refused":                   {limit: 3, says: quota.Report{Spent: 4}, goes: inFlight},
+		"not decided":               {limit: 5, goes: inFlight},
 		"not decided, nor again":    {limit: 5, goes: asked},
 		"not decided, and admitted": {limit: 5, then: quota.Report{Back: 4}, goes: asked, back: 1},
 		"not decided, and refused":  {limit: 5, then: quota.Report{Spent: 4}, goes: asked},
@@ -135,7 +135,7 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 				g.wantNoBatch("for nobody")
 			} else {
 				f := g.collect()
-				if c.goes == underWay {
+				if c.goes == inFlight {
 					one.abandon()
 				}
 				g.respond(f)
@@ -179,7 +179,7 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 // for the API's counter. The lease is recalled, and their units are reported as spent. When the callers then
 // give up, the four units must be returned to the log.
 func TestCallerThatGivesUpAfterItsLeaseWasCalledBack(t *testing.T) {
-	for name, underWay := range map[string]bool{"with the frame under way": true, "before they are asked again": false} {
+	for name, inFlight := range map[string]bool{"with the batch in flight": true, "before they are asked again": false} {
 		t.Run(name, func(t *testing.T) {
 			g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 			g.request("e")
@@ -200,12 +200,12 @@ func TestCallerThatGivesUpAfterItsLeaseWasCalledBack(t *testing.T) {
 				}
 			}
 			f := g.collect()
-			if underWay {
+			if inFlight {
 				go4()
 			}
 			g.respond(f)
 			g.wantCounter("e, called back", 2, 5, 0, quota.Strict)
-			if !underWay {
+			if !inFlight {
 				go4()
 			}
 			g.decideForNode("n2", quota.Batch{Reports: []quota.Report{{Counter: counterID(1), Window: domain.Window, Back: 4}}})

@@ -158,7 +158,7 @@ func (g *rig) Send(ctx context.Context, batch []byte, _ bool) (quota.Result, err
 	return g.decide(f), ctx.Err()
 }
 
-// decide has the log decide a batch.
+// decide makes the log decide a batch.
 func (g *rig) decide(f *quota.Batch) quota.Result {
 	g.mu.Lock()
 	g.state.Advance(g.clusterTime())
@@ -178,7 +178,7 @@ func (g *rig) decide(f *quota.Batch) quota.Result {
 	return res
 }
 
-// decideForNode has the log decide another node's batch.
+// decideForNode makes the log decide another node's batch.
 func (g *rig) decideForNode(node string, f quota.Batch) quota.Result {
 	g.seqs[node]++
 	f.Node, f.Incarnation, f.Seq = node, 1, g.seqs[node]
@@ -206,7 +206,7 @@ func (g *rig) collect() *quota.Batch {
 	return f
 }
 
-// respond has the log decide the collected batch, and applies the result.
+// respond makes the log decide the collected batch, and applies the result.
 func (g *rig) respond(f *quota.Batch) {
 	g.result = g.decide(f)
 	g.applier.apply(&g.inFlight, g.result, nil)

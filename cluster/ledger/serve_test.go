@@ -22,7 +22,7 @@ func newLeader(t *testing.T, limit quota.Limit) *rig {
 	return g
 }
 
-// serveRelayed has the leader decide n requests from n2, and returns how many it admits.
+// serveRelayed makes the leader decide n requests from n2, and returns how many it admits.
 func (g *rig) serveRelayed(n uint32, seq, responded uint64) uint32 {
 	g.t.Helper()
 	f := &quota.Batch{Node: "n2", Incarnation: 1, Seq: seq}

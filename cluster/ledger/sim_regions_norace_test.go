@@ -32,7 +32,7 @@ func TestRegionsCanFail(t *testing.T) {
 			"region_transfer.go", "r.end(s.now) != want.Window || want.Window == 0", "r.end(s.now) == 0", many,
 		},
 		"a region does not ask before it refuses": {
-			"region_transfer.go", "		if s.mayAsk(c) {\n", "		if false {\n", few,
+			"region_shortage.go", "		if s.mayAsk(c) {\n", "		if false {\n", few,
 		},
 		"a region asks once, although it has got units": {
 			"region_transfer.go", "c.window.ranOut = false", "", few,
@@ -78,7 +78,7 @@ func TestRegionsCanFail(t *testing.T) {
 // units matter in too few random schedules, so exhaustion.pml, TestUnitsInTransit and
 // TestIdleRegionGivesUpLostLease cover those.
 func TestRegionOutagesCanFail(t *testing.T) {
-	const exhaust = "region_transfer.go"
+	const exhaust = "region_shortage.go"
 	var mutants []mutate.Mutant
 	for name, change := range map[string]mutate.Change{
 		"an unreachable region counts as empty":          {File: exhaust, Is: "	case unreachable:\n", Becomes: "	case unreachable && false:\n"},

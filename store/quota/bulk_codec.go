@@ -6,7 +6,7 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// Feature level 7 encodes bulk leases as follows. See codec.go and rule_codec.go for where these lists appear.
+// Feature level 7 encodes bulk leases as follows. See codec_v3.go and rule_codec.go for where these lists appear.
 //
 //	reports  reports:u { rule:u lease:u budget:u partial:u(0|1) seen:u want:u
 //	                     uses:u { 16 bytes ends:u units:u unserved:u limit:u } }

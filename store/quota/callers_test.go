@@ -619,7 +619,7 @@ func (p *replicaPair) end() {
 		p.record()
 	}
 	if n, looks, retired := p.s.ended.Len(), p.s.checks.Len(), len(p.s.retired); n+looks+retired != 0 {
-		p.t.Fatalf("%d windows, %d looks and %d rules are left for ever", n, looks, retired)
+		p.t.Fatalf("%d windows, %d looks and %d rules are left forever", n, looks, retired)
 	}
 	for id, r := range p.s.rules {
 		if r.callers != nil && r.callers.ends.Len() != r.callers.count() {

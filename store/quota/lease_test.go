@@ -643,7 +643,7 @@ func TestLimitLoweredDrains(t *testing.T) {
 	f = start()
 	set(f, 20)
 	f.expectCounter("below what is used", 1, 50, 10, 0, Draining)
-	f.expectDecision("nobody is refused before all is back", f.request("n1", 1), 0, 0)
+	f.expectDecision("no request is rejected before all leases are returned", f.request("n1", 1), 0, 0)
 	f.report("n1", Report{Counter: counterID(1), Spent: 5})
 	f.report("n2", Report{Counter: counterID(1), Spent: 1, Back: 4})
 	f.expectCounter("all is back", 1, 56, 0, 0, Strict)
@@ -666,7 +666,7 @@ func TestLimitLoweredDrains(t *testing.T) {
 	f = newFixture(t, 3, windowLimit("", 100, 60))
 	f.request("n1", 50)
 	set(f, 49)
-	f.expectCounter("nobody holds", 1, 50, 0, 0, Strict)
+	f.expectCounter("no node holds a lease", 1, 50, 0, 0, Strict)
 }
 
 // TestSmallWindowStartsStrict checks that requests never wait for leases if even the first share is below the

@@ -9,6 +9,7 @@ import (
 // Regions can share a limit (see Limit.Regions). Each region is a separate cluster with its own log. It starts
 // every window with its share of the limit, and regions transfer units to each other on demand. This file
 // tracks the other regions, region_agreement.go decides which shares apply, and region_transfer.go moves units.
+// region_shortage.go decides what happens to the requests of a region that has run out.
 
 // RegionEntry is a log entry, or a message between regions. All its parts are optional.
 type RegionEntry struct {

@@ -3,6 +3,7 @@ package quota
 import (
 	"iter"
 	"maps"
+	"math"
 	"slices"
 )
 
@@ -67,4 +68,76 @@ func (s *Snapshot) provisional(r *rule, yield func(Record) bool) bool {
 		return add(rec.caller, rec.windowID, rec.ends, r.restingTally(rec))
 	})
 	return more
+}
+
+// Unrecorded reports whether an API or product has usage that is still waiting for its Record, in a window that
+// has ended by the given cluster time. It considers only the windows that the selects function accepts. If the
+// caller argument is not empty, it considers only that caller's windows.
+func (s *State) Unrecorded(owner string, caller []byte, now int64, selects func(name LimitName, ends int64) bool) bool {
+	var rules []*rule
+	if deployed, ok := s.owners.Get(owner); ok {
+		rules = append(rules, deployed.rules...)
+	}
+	for _, r := range s.retired { // the order does not matter
+		if r.owner == owner {
+			rules = append(rules, r)
+		}
+	}
+
+	for _, r := range rules {
+		if r.isRecorded() && s.unrecorded(r, caller, max(now, s.now), selects) {
+			return true
+		}
+	}
+	return false
+}
+
+// unrecorded implements Unrecorded for one rule.
+func (s *State) unrecorded(r *rule, caller []byte, now int64, selects func(LimitName, int64) bool) (found bool) {
+	if r.retired { // all its windows are over
+		now = math.MaxInt64
+	}
+
+	skipped := int64(0) // most windows end at the same time, so the selects function is called once for that time
+	selected := func(ends int64) bool {
+		if ends != skipped && selects(r.limit.Name(), ends) {
+			return true
+		}
+		skipped = ends
+		return false
+	}
+	waits := func(c *counter) bool {
+		return c != nil && c.window.ends <= now && c.window.hasUsage() && selected(c.window.ends)
+	}
+
+	if r.limit.By == ByKey { // any of the keys may be the caller's
+		caller = nil
+	}
+	var only Digest
+	switch {
+	case len(caller) > 0 && r.callers == nil:
+		return false
+	case len(caller) > 0:
+		only = DigestOf(r.seed, caller)
+		found = waits(r.peek(only))
+	case r.callers == nil:
+		found = waits(r.total)
+	case waits(r.callers.overflow):
+		return true
+	default:
+		r.callers.ends.Scan(func(e callerEnd) bool {
+			found = e.at <= now && selected(e.at) && waits(r.peek(e.caller))
+			return !found && e.at <= now
+		})
+	}
+
+	s.ended.Ascend(&ended{rule: r.id, caller: only}, func(e *ended) bool {
+		otherCaller := len(caller) > 0 && e.caller != only
+		if found || e.rule != r.id || otherCaller {
+			return false
+		}
+		found = !e.isGracePeriod() && selected(e.ends)
+		return true
+	})
+	return found
 }
