@@ -36,11 +36,11 @@ var chargeMutations = map[string]seededMutation{
 	"a waiter keeps its units": {0, sourceChange{
 		"charge.go", "h.cancel()", ""}},
 	"a waiter keeps its payment": {339, sourceChange{
-		"hold.go", "(waiveCost)\n\th.pay(0)", "(waiveCost)"}},
+		"hold.go", "(waive)\n\th.pay(0)", "(waive)"}},
 	"returned units aren't taken again": {0, sourceChange{
 		"charge.go", "h.returned = true", ""}},
 	"a rejected request stays counted": {165, sourceChange{
-		"finish.go", "premature, outcome == OverOwnLimit", "premature"}},
+		"finish.go", "awaitsReadmission, outcome == OverOwnLimit", "awaitsReadmission"}},
 	"a refunded request leaves the bill twice": {0, sourceChange{
 		"hold.go", "h.receipt.ClearRefunded(h.provisional)", ""}},
 	"a queued request is billed": {0, sourceChange{
@@ -56,7 +56,7 @@ var chargeMutations = map[string]seededMutation{
 	"an undelivered request keeps its cost": {713, sourceChange{
 		"finish.go", "undelivered && c.canWaive()", "undelivered && false"}},
 	"a request without capacity matches statuses": {0, sourceChange{
-		"finish.go", "h.refundConditional(true)", ""}},
+		"finish.go", "h.refundConditional(waiver{cost: true})", ""}},
 	"a request that no target took is served": {0, sourceChange{
 		"charge.go", "c.state = admitting\n\tc.holds[atTarget]", "c.holds[atTarget]"}},
 	"limits ignore the status": {0, sourceChange{
@@ -68,7 +68,7 @@ var chargeMutations = map[string]seededMutation{
 	"an abandoned request is free": {0, sourceChange{
 		"finish.go", "(outcome == Abandoned &&", "(false &&"}},
 	"a stream ignores its status": {0, sourceChange{
-		"finish.go", "c.release(outcome, status)\n\tc.Reach", "c.Reach"}},
+		"finish.go", "c.applyStatus(outcome, status)\n\tc.Reach", "c.Reach"}},
 	"a stream is settled before it ends": {0, sourceChange{
 		"finish.go", "c.state = finished\n\treturn stream", "return stream"}},
 }

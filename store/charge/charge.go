@@ -129,7 +129,7 @@ func (c *Charge) FailOpen(needs *Needs) { c.holds[needs.position].returned = fal
 // requests from passing another. It may change the request, which is the one from Ask.
 func (c *Charge) BeginWait(r *quota.Request, needs *Needs) {
 	c.state = waiting
-	if c.holds[afterMove].needs != nil { // asking again would count the request twice against the product
+	if c.holds[afterMove].wasAsked() { // asking again would count the request twice against the product
 		return
 	}
 
@@ -249,7 +249,7 @@ func (c *Charge) Reset() {
 	c.Standings = c.Standings[:0]
 	c.progress = progress{}
 	for i := range c.holds {
-		if h := &c.holds[i]; h.needs != nil {
+		if h := &c.holds[i]; h.wasAsked() {
 			*h = hold{receipt: quota.Receipt{Items: h.receipt.Items[:0]}}
 		}
 	}

@@ -39,6 +39,18 @@ func RejectedBy(v *quota.Verdict) Outcome {
 const NoStatus = 0
 
 // Finish settles everything that the request holds, given the HTTP status of its response. Later calls do nothing.
+//
+// A forwarded request is charged its cost wherever its status counts, and only Abandoned changes that. Any other request
+// is neither billed nor paid for, and the outcome decides what happens to the handles that each hold still has:
+//
+//	outcome               counted   reserved      conditional
+//	Completed, Abandoned  settled   settled (1)   settled if the status counts
+//	Undelivered           settled   settled at 0  settled if the status counts
+//	NoCapacity            settled   settled at 0  canceled
+//	OverSharedLimit       refunded  refunded (2)  refunded (2)
+//	OverOwnLimit          canceled  canceled      canceled
+//
+// If the request is metered, (1) is settled at 0 and (2) is canceled. See hold for these terms.
 func (c *Charge) Finish(outcome Outcome, status int) {
 	if c.state == finished {
 		return
@@ -54,9 +66,9 @@ func (c *Charge) Finish(outcome Outcome, status int) {
 		c.cost = uint64(c.reserved)
 	}
 
-	c.release(outcome, status)
+	c.applyStatus(outcome, status)
 	for i := range c.holds {
-		if h := &c.holds[i]; h.needs != nil {
+		if h := &c.holds[i]; h.wasAsked() {
 			h.settle(c.cost, served)
 		}
 	}
@@ -69,20 +81,22 @@ func (c *Charge) refundUnserved(outcome Outcome) {
 	if c.metered || (undelivered && c.canWaive()) {
 		c.cost = 0
 	}
+
+	// A request that ends while it waits was never admitted, so it must not be logged with the cost of an earlier stage.
 	c.free = c.state == waiting
 
 	// A stage that has admitted the request after a wait doesn't count it until the earlier ones have passed it again.
-	premature := false
+	awaitsReadmission := false
 	for i := range c.holds {
 		h := &c.holds[i]
-		premature = premature || h.returned
+		awaitsReadmission = awaitsReadmission || h.returned
 		switch {
-		case premature, outcome == OverOwnLimit:
+		case awaitsReadmission, outcome == OverOwnLimit:
 			h.cancel()
 		case outcome == OverSharedLimit:
-			h.refund(false, c.metered)
+			h.refund(waiver{cost: c.metered})
 		case outcome == NoCapacity:
-			h.refundConditional(true)
+			h.refundConditional(waiver{cost: true})
 		}
 	}
 }
@@ -90,15 +104,15 @@ func (c *Charge) refundUnserved(outcome Outcome) {
 // canWaive reports whether the cost has not been charged yet.
 func (c *Charge) canWaive() bool {
 	for i := range c.holds {
-		if h := &c.holds[i]; h.reserved != nil || (h.needs != nil && h.needs.awaitsCost()) {
+		if h := &c.holds[i]; h.reserved != nil || (h.wasAsked() && h.needs.awaitsCost()) {
 			return true
 		}
 	}
 	return false
 }
 
-// release returns the units that don't count for a response with that status.
-func (c *Charge) release(outcome Outcome, status int) {
+// applyStatus returns the units that don't count for a response with that status.
+func (c *Charge) applyStatus(outcome Outcome, status int) {
 	if status == NoStatus || (outcome == Abandoned && c.state == forwarded) {
 		return
 	}
@@ -108,7 +122,7 @@ func (c *Charge) release(outcome Outcome, status int) {
 		if h.conditional != nil {
 			h.conditional.Release(status, c.Standings)
 		}
-		if h.needs != nil && !h.needs.Request.Statuses.Counts(status) {
+		if h.wasAsked() && !h.needs.Request.Statuses.Counts(status) {
 			c.free = true
 			h.pay(0)
 		}
@@ -118,7 +132,7 @@ func (c *Charge) release(outcome Outcome, status int) {
 // Detach is for a forwarded request whose response streams on after the Charge is reused. It settles what the status
 // decides, and moves the rest to a new Charge, which the caller must finish when the stream ends.
 func (c *Charge) Detach(outcome Outcome, status int) *Charge {
-	c.release(outcome, status)
+	c.applyStatus(outcome, status)
 	c.Reach(hasResponse)
 
 	stream := &Charge{holds: c.holds, progress: c.progress}

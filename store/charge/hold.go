@@ -3,7 +3,12 @@ package charge
 import "github.com/tollgate/tollgate/store/quota"
 
 // hold is what one stage has taken for a request. Each handle becomes nil when it is settled or refunded, so neither
-// can happen twice.
+// can happen twice. These methods end them:
+//   - commit settles the units that don't depend on the response, while the request is still running.
+//   - settle charges the final cost to all remaining handles.
+//   - refund returns the units after a rejection, except to the limits that count rejected requests.
+//   - cancel is a refund without that exception.
+//   - pay ends only the payment, so pay(0) returns the balance's units. Both settle and refund call it.
 type hold struct {
 	// needs is nil unless the stage was asked.
 	needs *Needs
@@ -24,6 +29,8 @@ type hold struct {
 	// stage has passed the request again.
 	provisional, returned bool
 }
+
+func (h *hold) wasAsked() bool { return h.needs != nil }
 
 // take stores the handles of a verdict that admits the request.
 func (h *hold) take(r *quota.Request, v *quota.Verdict) {
@@ -62,7 +69,7 @@ func (h *hold) postpone() {
 	case h.provisional:
 	case h.reserved != nil:
 		h.endPostponement = h.receipt.Postpone(0)
-	case h.needs != nil:
+	case h.wasAsked():
 		h.endPostponement = h.receipt.Postpone(h.units)
 	}
 }
@@ -106,27 +113,33 @@ func (h *hold) settle(cost uint64, served bool) {
 // pay charges the prepaid balance, if it is the payer.
 func (h *hold) pay(units uint64) { settle(&h.payment, units) }
 
+// waiver says what a refund returns even to the limits that count rejected requests.
+type waiver struct {
+	request bool // hold.counted
+	cost    bool // hold.reserved and hold.conditional
+}
+
 // cancel returns all reserved units.
-func (h *hold) cancel() { h.refund(true, true) }
+func (h *hold) cancel() { h.refund(waiver{request: true, cost: true}) }
 
 // refund returns the units of a request that another limit has rejected. Limits that count rejected requests keep
-// theirs, unless the arguments say that the request or its cost doesn't count at all.
-func (h *hold) refund(waiveRequest, waiveCost bool) {
+// theirs, unless those are waived.
+func (h *hold) refund(waive waiver) {
 	if h.reserved != nil || h.counted != nil {
 		h.receipt.ClearRefunded(h.provisional)
 	}
 	h.provisional = false
 
-	refund(&h.counted, waiveRequest)
-	refund(&h.reserved, waiveCost)
-	h.refundConditional(waiveCost)
+	refund(&h.counted, waive.request)
+	refund(&h.reserved, waive.cost)
+	h.refundConditional(waive)
 	h.pay(0)
 }
 
 // refundConditional keeps a rejection's HTTP 429 from matching any statuses.
-func (h *hold) refundConditional(waive bool) {
+func (h *hold) refundConditional(waive waiver) {
 	if h.conditional != nil {
-		h.conditional.Refund(waive)
+		h.conditional.Refund(waive.cost)
 		h.conditional = nil
 	}
 }
