@@ -26,6 +26,10 @@ func (cl *class) findBalance() {
 	}
 }
 
+// allowanceHasPaid reports whether the only missing counter is a balance that stands by for an allowance. At least one
+// counter must be missing.
+func (cl *class) allowanceHasPaid(missing uint64) bool { return missing == cl.standby }
+
 // admitByAllowance admits a request for which leases have paid everything but the balance.
 func (l *Ledger) admitByAllowance(cl *class, targets []target, paid []*lease, price price, r *quota.Receipt) quota.Verdict {
 	var unused [1]quota.Taken

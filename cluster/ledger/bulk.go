@@ -170,9 +170,9 @@ type bulkSpend struct {
 // for the rest. The gate is nil unless the request already holds it. If a caller's share was full, admitInBulk returns it.
 func (l *Ledger) admitInBulk(
 	g *gate, core int, cl *class, targets []target, paid []*lease, missing uint64, req *quota.Request,
-) (full bulkSpender, v quota.Verdict) {
+) (fullShare bulkSpender, v quota.Verdict) {
 	if cl.rules[bits.TrailingZeros64(missing)].bulk.grants.Load() == nil {
-		return full, v
+		return fullShare, v
 	}
 	if g == nil {
 		g = l.gates.enter(core)
@@ -214,7 +214,7 @@ func (l *Ledger) admitInBulk(
 			r.Items = append(r.Items, item)
 		}
 	}
-	return full, v
+	return fullShare, v
 }
 
 // learnStanding stores a caller's state after a bulk lease has paid.
@@ -242,16 +242,11 @@ func (l *Ledger) takeBulk(r *rule, tgt target, units uint32) (spend bulkSpend, o
 	}
 
 	view := l.replica.ViewBulk(l.node, (*grants)[0].incarnation, quota.Item{ID: tgt.id, LimitValue: tgt.limitValue})
-	var grant *bulkGrant
-	for i := range *grants {
-		if (*grants)[i].seq <= view.Applied {
-			grant = &(*grants)[i]
-		}
-	}
+	grant := latestApplied(*grants, view.Applied)
 	if grant == nil || !view.Open {
 		return spend, false
 	}
-	if grant.ends != 0 && grant.ends != view.Ends {
+	if grant.ends != 0 && grant.ends != view.Ends { // the grant is for another calendar window
 		return spend, false
 	}
 	if !takeFrom(&r.bulk.left, int64(units)) {
@@ -298,6 +293,16 @@ func (l *Ledger) takeBulk(r *rule, tgt target, units uint32) (spend bulkSpend, o
 		used: view.Used + uint64(held),
 	}
 	return spend, true
+}
+
+// latestApplied returns the latest grant that the replica has applied, or nil.
+func latestApplied(grants []bulkGrant, applied uint64) (latest *bulkGrant) {
+	for i := range grants {
+		if grants[i].seq <= applied {
+			latest = &grants[i]
+		}
+	}
+	return latest
 }
 
 // mayHaveEnded reports whether a caller's window on a rate is too close to its end to say which window a request belongs to.

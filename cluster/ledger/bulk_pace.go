@@ -19,7 +19,7 @@ const (
 // awaitsReport reports whether a request whose share of a bulk lease was full should wait for that lease's next report. If
 // so, it sets the request's time. The caller holds the lock.
 func (l *Ledger) awaitsReport(req *request) bool {
-	b, lc := req.full.bulk, req.full.lc
+	b, lc := req.fullShare.bulk, req.fullShare.lc
 	if b == nil {
 		return false
 	}
@@ -27,7 +27,7 @@ func (l *Ledger) awaitsReport(req *request) bool {
 	now := l.clock().mono
 	rare := now-b.lastFull >= rareGap
 	frequent := now-lc.lastFull < frequentGap
-	req.full = bulkSpender{}
+	req.fullShare = bulkSpender{}
 	b.lastFull = now
 	lc.lastFull = now
 	if rare || frequent || b.lease == 0 || b.reportInterval > maxReportWait {

@@ -161,13 +161,13 @@ func (a *applier) applyBulkGrant(fl *inFlight, i int, g quota.BulkGrant) {
 	held := b.lease != 0
 
 	switch {
-	case rep.Partial:
-	case rep.Want == 0 && held:
+	case rep.Partial: // only the last part asks for anything
+	case rep.Want == 0 && held: // the report has returned the lease
 		a.dropBulk(b, 0)
-	case rep.Want == 0:
-	case g.Lease == 0 && held:
+	case rep.Want == 0: // it only carried uses or corrections
+	case g.Lease == 0 && held: // the log has denied a renewal
 		b.mustReturn = true
-	case g.Lease == 0:
+	case g.Lease == 0: // the log has denied a new lease
 		b.due = fl.sent.mono + a.bulkPolicy.interval
 	default:
 		if !held {

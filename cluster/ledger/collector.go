@@ -55,7 +55,8 @@ func (c *collector) collect(fl *inFlight) bool {
 	others := len(batch.Takes) + len(batch.Signatures) + len(batch.Reports) + len(batch.Returns) +
 		len(batch.Settles) + len(batch.Charges) + len(batch.Bulks)
 	c.collectCorrections(fl, size, others > 0)
-	if others+len(batch.Reports)+len(batch.Corrections) == 0 && !c.announces && !c.needsHeartbeat(fl.sent) {
+	empty := others+len(batch.Reports)+len(batch.Corrections) == 0 // collectCorrections may have added reports too
+	if empty && !c.announces && !c.needsHeartbeat(fl.sent) {
 		return false
 	}
 
@@ -350,6 +351,9 @@ func (c *collector) collectReports(fl *inFlight, size int) int {
 }
 
 // report builds a counter's report. It returns false if there is nothing to report.
+//
+// Requests don't count what they spend, so the report derives it: any of the lease's outstanding units that is neither
+// unused nor promised has been spent.
 func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok bool) {
 	le := lc.lease.Load()
 	rep.Counter = lc.id
@@ -364,13 +368,13 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 
 	wasOpen := le != nil && !le.closed
 	switch {
-	case le == nil:
+	case le == nil: // ask for a lease
 		if c.mayLease(lc, at) && lc.next == nil {
 			rep.Want = lc.want
 		}
 		rep.Common = lc.common
 		return rep, rep.Want > 0
-	case le.closed:
+	case le.closed: // already returned, so report what has become of its promised units
 		rep.Window = le.window
 		rep.Back = le.returned
 		le.returned = 0
@@ -381,7 +385,7 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 			lc.lease.Store(nil)
 			rep.Want = c.wantedAfter(lc, le, at)
 		}
-	case lc.returnLease || lc.isRecalled(le.window):
+	case lc.returnLease || lc.isRecalled(le.window): // return the lease
 		lc.keepEstimate(le)
 		// Close the lease before reporting, so that a returned unit cannot also be spent. Units promised to
 		// other nodes stay leased.
@@ -397,7 +401,7 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 		le.reserved = 0
 		c.metrics.givenBack.Add(float64(rep.Back))
 		rep.Want = c.wantedAfter(lc, le, at)
-	default:
+	default: // renew it
 		rep.Window = le.window
 		rep.Spent = le.outstanding - le.left() - le.promised
 		rep.Renew = true

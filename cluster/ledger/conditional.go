@@ -206,8 +206,10 @@ func (l *Ledger) settleBulk(p *reservedPart, units uint64, served bool) (done bo
 		h.lc.share.settle(h, kept)
 	}
 
+	// A reported hold gets here only if it has no window, in which case its units count as served.
 	countsAsServed := kept || h.reported
-	if countsAsServed && !(kept && served) && p.rule.IsRecorded() {
+	billable := kept && served
+	if countsAsServed && !billable && p.rule.IsRecorded() {
 		l.voidBulk(quota.ReceiptItem{Counter: p.id, Window: h.ends}, p.units)
 	}
 	return true

@@ -18,8 +18,13 @@ var (
 	}}
 )
 
-// begin tries to decide a request locally. If it cannot, it returns a request that is ready for the log. The
-// core argument selects the lease stripe.
+// begin tries to decide a request locally, in this order:
+//  1. A cached rejection, from a window or else from a bucket, rejects it.
+//  2. Leases pay every counter that they can. If none is missing, the request is admitted. This is the fast path.
+//  3. If only a balance is missing and the allowance has paid in its place, it is admitted too.
+//  4. Bulk leases admit it if they can pay all the missing counters.
+//
+// Otherwise begin returns a request to submit to the leader or the log. The core argument selects the lease stripe.
 func (l *Ledger) begin(cl *class, req *quota.Request, core int) (quota.Verdict, *request) {
 	if len(cl.rules) == 0 {
 		return quota.Verdict{Admitted: true}, nil
@@ -52,13 +57,14 @@ func (l *Ledger) begin(cl *class, req *quota.Request, core int) (quota.Verdict, 
 		defer gate.Unlock()
 	}
 
-	// If the request may have to hold its units, they are reserved only once it is admitted; see pending.endHold.
-	leased := price
+	// Units are held while their request waits for a verdict, and reserved while its final cost is unknown. They can't
+	// be both, so a request that may have to hold them reserves them only once it is admitted; see pending.endHold.
+	upfront := price
 	reservesLater := cl.together && !price.reserve && price.conditional != 0
 	if reservesLater {
-		leased.conditional = 0
+		upfront.conditional = 0
 	}
-	paid, missing := l.spend(targets, leased, core, buf[:0])
+	paid, missing := l.spend(targets, upfront, core, buf[:0])
 
 	if missing == 0 {
 		if reservesLater {
@@ -75,7 +81,7 @@ func (l *Ledger) begin(cl *class, req *quota.Request, core int) (quota.Verdict, 
 		return v, nil
 	}
 
-	if missing == cl.standby {
+	if cl.allowanceHasPaid(missing) {
 		if reservesLater {
 			l.reserveLeased(paid, missing, price)
 		}
@@ -83,10 +89,10 @@ func (l *Ledger) begin(cl *class, req *quota.Request, core int) (quota.Verdict, 
 		return l.admitByAllowance(cl, targets, paid, price, req.Receipt), nil
 	}
 
-	var full bulkSpender
+	var fullShare bulkSpender // see request.fullShare
 	if cl.suitsBulk(missing, price) {
 		var v quota.Verdict
-		full, v = l.admitInBulk(gate, core, cl, targets, paid, missing, req)
+		fullShare, v = l.admitInBulk(gate, core, cl, targets, paid, missing, req)
 		if v.Admitted {
 			if reservesLater {
 				l.reserveLeased(paid, missing, price)
@@ -96,6 +102,14 @@ func (l *Ledger) begin(cl *class, req *quota.Request, core int) (quota.Verdict, 
 		}
 	}
 
+	return quota.Verdict{}, l.newRequest(cl, targets, paid, missing, price, req.Receipt, fullShare)
+}
+
+// newRequest prepares a request that begin could not decide. If the class pays together, the caller must still hold
+// its gate, so that no report counts the paid units as spent.
+func (l *Ledger) newRequest(
+	cl *class, targets []target, paid []*lease, missing uint64, price price, receipt *quota.Receipt, fullShare bulkSpender,
+) *request {
 	queued := requests.Get().(*request)
 	queued.class = cl
 	queued.missing = missing
@@ -103,8 +117,8 @@ func (l *Ledger) begin(cl *class, req *quota.Request, core int) (quota.Verdict, 
 	queued.relayed = 0
 	queued.relays = 0
 	queued.released = 0
-	queued.receipt = req.Receipt
-	queued.full = full
+	queued.receipt = receipt
+	queued.fullShare = fullShare
 	queued.notBefore = 0
 	queued.targets = append(queued.targets[:0], targets...)
 	queued.paid = append(queued.paid[:0], paid...)
@@ -115,11 +129,12 @@ func (l *Ledger) begin(cl *class, req *quota.Request, core int) (quota.Verdict, 
 		l.hold(queued)
 		l.mu.Unlock()
 	}
-	return quota.Verdict{}, queued
+	return queued
 }
 
-// spend takes units from every counter that the node has leased. It returns the leases that supplied units, and
-// a bit mask of the counters that could not.
+// spend takes units from every counter that the node has leased. Each target ends up in exactly one of the results:
+// either its lease is appended to paid, which must start out empty, or its bit is set in the mask of missing counters.
+// If the second of three targets is missing, the mask is 0b010, and paid[1] is the third target's lease.
 func (l *Ledger) spend(targets []target, price price, core int, paid []*lease) ([]*lease, uint64) {
 	locked := price.reserves()
 	if locked { // a report must see spent and reserved units change together
@@ -131,8 +146,7 @@ func (l *Ledger) spend(targets []target, price price, core int, paid []*lease) (
 	for i, tgt := range targets {
 		units, reserve := price.cost(i)
 		le := tgt.lease.Load()
-		usable := le != nil && le.pace == nil && (tgt.limitValue == 0 || tgt.limitValue <= le.base.Load())
-		if !usable || !le.take(core, int64(units)) {
+		if le == nil || !le.suitsFastPath(tgt.limitValue) || !le.take(core, int64(units)) {
 			missing |= 1 << i
 			continue
 		}
@@ -140,14 +154,9 @@ func (l *Ledger) spend(targets []target, price price, core int, paid []*lease) (
 		if reserve {
 			le.reserved += uint64(units)
 		}
-		if le.units.Load() <= le.low.Load() && !le.asked.Load() && le.asked.CompareAndSwap(false, true) {
-			if !locked {
-				l.mu.Lock()
-			}
-			l.requestTopUp(tgt.localCounter, le)
-			if !locked {
-				l.mu.Unlock()
-			}
+		needsTopUp := le.units.Load() <= le.low.Load() && !le.asked.Load()
+		if needsTopUp && le.asked.CompareAndSwap(false, true) { // only one request asks
+			l.withLock(locked, func() { l.requestTopUp(tgt.localCounter, le) })
 		}
 		paid = append(paid, le)
 	}
@@ -158,7 +167,28 @@ func (l *Ledger) spend(targets []target, price price, core int, paid []*lease) (
 	if allAlive(paid, l.clock()) { // the clock must be read after taking the units
 		return paid, missing
 	}
+	return l.refundExpired(targets, paid, missing, price, locked)
+}
 
+// suitsFastPath reports whether spend may use the lease for a target with that limitValue.
+func (l *lease) suitsFastPath(limitValue uint64) bool {
+	if l.pace != nil { // a bucket's pacer needs the lock
+		return false
+	}
+	return limitValue == 0 || limitValue <= l.base.Load() // otherwise the log must raise the window first
+}
+
+// withLock calls f under the ledger's lock. The locked argument says whether the caller already holds it.
+func (l *Ledger) withLock(locked bool, f func()) {
+	if !locked {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+	}
+	f()
+}
+
+// refundExpired returns the units that spend has taken from expired leases, and moves those counters from paid to missing.
+func (l *Ledger) refundExpired(targets []target, paid []*lease, missing uint64, price price, locked bool) ([]*lease, uint64) {
 	// Being preempted between the two clock readings looks like drift, so read them again to see whether the
 	// machine was really suspended.
 	at := l.clock()
@@ -172,13 +202,7 @@ func (l *Ledger) spend(targets []target, price price, core int, paid []*lease) (
 			alive = append(alive, le)
 		} else {
 			missing |= 1 << i
-			if !locked {
-				l.mu.Lock()
-			}
-			l.refundCounter(le, price, i)
-			if !locked {
-				l.mu.Unlock()
-			}
+			l.withLock(locked, func() { l.refundCounter(le, price, i) })
 		}
 		n++
 	}

@@ -16,7 +16,7 @@ type request struct {
 	targets []target // not shared with other requests
 	// missing has bit i set if the request has no units from targets[i] yet.
 	missing uint64
-	// paid lists the leases that the request has taken units from.
+	// paid lists the leases that the request has taken units from. It follows targets, but skips the missing ones.
 	paid []*lease
 	price
 	// held is set while the units in paid stay leased, and released has a bit set for each counter whose units
@@ -29,9 +29,9 @@ type request struct {
 	// often the log has sent the request back to the leader.
 	relayed uint64
 	relays  int
-	// full is the share of a bulk lease that had no room for the request, if any. The request may then wait for a report,
-	// and causes no batch before notBefore, in monotonic ns.
-	full      bulkSpender
+	// fullShare is the share of a bulk lease that had no room for the request, if any. The request may then wait for a
+	// report, and causes no batch before notBefore, in monotonic ns.
+	fullShare bulkSpender
 	notBefore int64
 	// state changes exactly once: either the ledger sets requestDecided, or the caller sets requestGone.
 	state    atomic.Int32

@@ -124,25 +124,32 @@ func (l *Ledger) serveTake(t *quota.Take, peer *served) (d quota.Decision) {
 	d.Decided = d.Admitted
 	at = l.clock()
 	if d.Admitted < t.N {
-		for _, p := range parts {
-			l.reportIfShort(p.lc, p.lease, uint32(p.units))
-			if p.lease.rejectsPaced(at, uint32(p.units)) {
-				d.Decided = t.N
-				d.ByCaller = d.ByCaller || p.lc.id.Caller != quota.Digest{}
-				d.RetryAfter = max(d.RetryAfter, p.lease.describeBucket(at, uint32(p.units), true).EndsIn)
-			}
-		}
-	}
-	if d.Decided > d.Admitted {
-		for _, p := range parts {
-			d.RetryAfter = max(d.RetryAfter, p.lease.spentFor(at, uint32(p.units)).Milliseconds())
-		}
+		l.rejectRest(&d, t.N, parts, at)
 	}
 
 	if d.Decided > 0 {
 		d.Taken = l.promiseUnits(peer, parts, d.Admitted, at)
 	}
 	return d
+}
+
+// rejectRest rejects those of the n requests that d hasn't admitted, if a bucket lacks the units. Otherwise they stay
+// undecided and go to the log. The caller holds the lock.
+func (l *Ledger) rejectRest(d *quota.Decision, n uint32, parts []promise, at instant) {
+	for _, p := range parts {
+		l.reportIfShort(p.lc, p.lease, uint32(p.units))
+		if p.lease.rejectsPaced(at, uint32(p.units)) {
+			d.Decided = n
+			d.ByCaller = d.ByCaller || p.lc.id.Caller != quota.Digest{}
+			d.RetryAfter = max(d.RetryAfter, p.lease.describeBucket(at, uint32(p.units), true).EndsIn)
+		}
+	}
+
+	if d.Decided > d.Admitted { // a window may be used up for longer than the bucket
+		for _, p := range parts {
+			d.RetryAfter = max(d.RetryAfter, p.lease.spentFor(at, uint32(p.units)).Milliseconds())
+		}
+	}
 }
 
 // promiseUnits keeps the admitted requests' units leased until their node confirms the response. It returns the state

@@ -20,7 +20,7 @@ var bucketMutations = map[string]seededMutation{
 	"the holder ignores the pace": {0, sourceChange{
 		"serve.go", "ok && isDue(parts, at.mono)", "ok || false"}},
 	"the fast path ignores the pace": {0, sourceChange{
-		"fastpath.go", "le != nil && le.pace == nil && ", "le != nil && "}},
+		"fastpath.go", "if l.pace != nil {", "if false {"}},
 	"a deposed leader keeps admitting": {0, sourceChange{
 		"serve.go", "ok = ok && parts[i].lease.alive(at)", "_ = i"}},
 	"a lost response refunds what a rejection relied on": {0, sourceChange{

@@ -58,7 +58,7 @@ var bulkMutations = map[string]seededMutation{
 	"a node forgets a caller that its replica doesn't show yet": {615, sourceChange{
 		"bulk.go", "s.sent > 0 && applied < s.sentIn", "false"}},
 	"a grant applies before the replica has it": {96, sourceChange{
-		"bulk.go", "if (*grants)[i].seq <= view.Applied {", "if true {"}},
+		"bulk.go", "if grants[i].seq <= applied {", "if true {"}},
 	"a node spends an expired lease": {162, sourceChange{
 		"bulk.go", "if !isBefore(at, grant.deadline, grant.drift) || millisLeft == 0 {", "if millisLeft == 0 {"}},
 	"a node spends after the window has ended": {115, sourceChange{
