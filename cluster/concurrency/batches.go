@@ -196,7 +196,7 @@ func (l *Limiter) expireLease() {
 
 	for p := l.passes.next; p != &l.passes; p = l.passes.next {
 		p.unlink()
-		if !p.uncounted {
+		if !p.failsOpen {
 			p.end()
 			l.cfg.Ended()
 		}

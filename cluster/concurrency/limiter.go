@@ -134,14 +134,14 @@ func (l *Limiter) isValid() bool { return l.cfg.Now() < l.leaseExpiry }
 // othersFirst reports whether a free slot should go to another node rather than to a local request that started
 // waiting at the given time.
 func (s *localSlots) othersFirst(since time.Duration) bool {
-	return s.othersWaiting && s.othersSince <= since+s.slack()
+	return s.othersWaiting && s.othersSince <= since-s.headStart()
 }
 
-// slack is the head start that local requests get over those on other nodes. A node with many slots favors its
+// headStart is the advantage that local requests get over those on other nodes. A node with many slots favors its
 // own requests slightly, so that it can reuse slots without writing to the log.
-func (s *localSlots) slack() time.Duration {
+func (s *localSlots) headStart() time.Duration {
 	if s.held >= leasedSlots {
-		return -20 * time.Millisecond
+		return 20 * time.Millisecond
 	}
 	return 0
 }
@@ -243,8 +243,8 @@ type pass struct {
 	slots      []slot
 	slotBuf    [2]slot // backing array for the slots slice, to avoid an allocation
 	end        func()
-	// uncounted is true if the request may continue after losing its slots.
-	uncounted bool
+	// failsOpen is true if the request may continue after losing its slots.
+	failsOpen bool
 }
 
 // slot is a slot in use. It is valid only while its generation matches Limiter.generation.
@@ -282,7 +282,7 @@ type entry struct {
 }
 
 func (l *Limiter) newEntry(request *slots.Request, rules []*rule) *entry {
-	p := &pass{limiter: l, end: request.End, uncounted: !request.FailClosed}
+	p := &pass{limiter: l, end: request.End, failsOpen: !request.FailClosed}
 	p.slots = p.slotBuf[:0]
 	return &entry{request: request, pass: p, rules: rules}
 }
@@ -295,7 +295,7 @@ func (e *entry) advance() (waiting bool) {
 		r := e.rules[0]
 		var result outcome
 		var s slot
-		if e.waiter != nil {
+		if e.waiter != nil { // the previous call had to wait for this limit, and that wait is over
 			result = e.waiter.state
 			s = e.waiter.slot
 			e.waiter = nil
@@ -309,8 +309,9 @@ func (e *entry) advance() (waiting bool) {
 		switch {
 		case result == acquired:
 			e.pass.slots = append(e.pass.slots, s)
-			e.pass.uncounted = e.pass.uncounted && r.Uncounted
-		case result == limitRemoved, result == undecided && r.Uncounted && !e.request.FailClosed:
+			e.pass.failsOpen = e.pass.failsOpen && r.Uncounted
+		case result == limitRemoved: // no slot is needed
+		case result == undecided && r.Uncounted && !e.request.FailClosed: // fail open, without a slot
 		case r.Shadow:
 			e.verdict.Shadowed = e.verdict.Shadowed || result == rejected
 		case result == undecided:
@@ -410,7 +411,7 @@ func (l *Limiter) start(p *pass) bool {
 	defer l.mu.Unlock()
 
 	for _, s := range p.slots {
-		if s.generation != l.generation && !p.uncounted {
+		if s.generation != l.generation && !p.failsOpen {
 			l.releaseLocked(p)
 			return false
 		}

@@ -25,7 +25,7 @@ var missingRules = map[string]mutate.Change{
 	"an answer must be newer than the question":            sourceChange("../../store/slots/state.go", "if item.Step >= reporter.asked {", "if true {"),
 	"the first call gets the first place":                  sourceChange("../../store/slots/state.go", " || sh.queuedAt() < first.queuedAt())", ")"),
 	"a forgotten counter takes no older news":              sourceChange("limiter.go", ", seq: l.responded}", "}"),
-	"a free place goes to another node if its call waited": sourceChange("limiter.go", "return s.othersWaiting && s.othersSince <= since+s.slack()", "return false"),
+	"a free place goes to another node if its call waited": sourceChange("limiter.go", "return s.othersWaiting && s.othersSince <= since-s.headStart()", "return false"),
 	"the leader waits until a lost node has ended calls":   sourceChange("detector.go", "now-h.at >= Silence", "now-h.at >= Silence/2"),
 	"a new frame shows that a node lives":                  sourceChange("detector.go", "if !ok || h.process != p {", "if !ok {"),
 	"a paused process keeps its places":                    sourceChange("detector.go", "r != Paused && ", ""),
