@@ -23,7 +23,7 @@ type ExplainRequest struct {
 	// Method is the HTTP method.
 	Method string `json:"method"`
 	// URL is either a path and query, or an absolute URL. An absolute URL also supplies the Host header, unless
-	// Headers has one. The path must begin with /{domainKey} unless the host matches a public URL.
+	// Headers has one. The path must begin with /{apiName} unless the host matches a public URL.
 	URL string `json:"url"`
 	// Headers holds the header fields. Names are case-insensitive.
 	Headers map[string]string `json:"headers"`

@@ -415,13 +415,13 @@ func splitUsage(b []byte) (list []clusterUsage, state []byte, err error) {
 // RestoreUsage imports a backup's usage records into this node, and the other nodes then copy them from here.
 // Existing records are skipped. It can be called only once per Restorable.
 func (s *Store) RestoreUsage(b *Restorable) error {
-	for _, one := range b.usage {
-		all := io.MultiReader(one.parts...)
+	for _, records := range b.usage {
+		all := io.MultiReader(records.parts...)
 		var err error
-		if one.cluster == s.ClusterID() {
+		if records.cluster == s.ClusterID() {
 			_, err = s.machine.usage.Import(all)
 		} else {
-			err = s.machine.usage.ImportArchive(one.cluster, all)
+			err = s.machine.usage.ImportArchive(records.cluster, all)
 		}
 		if err != nil {
 			return err

@@ -144,10 +144,10 @@ func (s *Store) Losses(owner string, now int64) (list []NamedLoss) {
 		slices.SortStableFunc(loss.Counters, func(a, b quota.CounterLoss) int { return cmp.Compare(b.Units, a.Units) })
 
 		named := NamedLoss{Loss: loss}
-		for _, one := range loss.Counters[:min(len(loss.Counters), maxLossCallers)] {
-			if one.Caller != (quota.Digest{}) {
-				reading := quota.Reading{Limit: loss.Limit, Lost: one.Units}
-				named.Callers = append(named.Callers, quota.CallerReading{Reading: reading, Digest: one.Caller})
+		for _, counter := range loss.Counters[:min(len(loss.Counters), maxLossCallers)] {
+			if counter.Caller != (quota.Digest{}) {
+				reading := quota.Reading{Limit: loss.Limit, Lost: counter.Units}
+				named.Callers = append(named.Callers, quota.CallerReading{Reading: reading, Digest: counter.Caller})
 			}
 		}
 

@@ -62,8 +62,8 @@ func (s *state) refund(c *RefundCommand, by *catalog.Origin) (list []Refunded, e
 
 	switch {
 	case c.Consumer == "":
-		s.catalog.EachConsumerOf(c.Product, func(one *catalog.Consumer) bool {
-			refund(one.ID)
+		s.catalog.EachConsumerOf(c.Product, func(customer *catalog.Consumer) bool {
+			refund(customer.ID)
 			return true
 		})
 		if !slices.ContainsFunc(list, func(r Refunded) bool { return r.Err != nil }) {

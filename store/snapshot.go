@@ -69,7 +69,7 @@ func (s *state) snapshot() *snapshot {
 //	members:u { id:s admin:s proxy:s } catalog:s quota:s [ consumers:s histories:s audit:s restoring:s since level 3 ]
 //	                [ sealed:s since level 5 ] [ slots:s usageSent:s since level 6 ] [ secrets:s since level 7 ]
 //	                [ changeSets:s since level 8 ] [ pieces ]
-//	pieces: term:u of:u total:u bytes:s, only while a large change is being assembled
+//	pieces: term:u firstIndex:u total:u bytes:s, only while a large change is being assembled
 func (s *snapshot) WriteTo(w io.Writer) (int64, error) {
 	b := []byte{stateWithoutLevel}
 	if s.level > Level1 {

@@ -143,7 +143,8 @@ func auditDetail(e api.AuditEntry) string {
 	return strings.Join(parts, ", ")
 }
 
-// showAudit prints the audit log, omitting optional columns that are empty. If consumer is set, the list is filtered by it.
+// showAudit prints the audit log, omitting optional columns that are empty. If the node has filtered the list, consumer
+// names the filter.
 func showAudit(response []byte, out *bytes.Buffer, consumer string) error {
 	var list []api.AuditEntry
 	if err := client.Decode(response, &list); err != nil {

@@ -281,9 +281,10 @@ func (s *server) reread(rev catalog.Revision) *reader.Document {
 		return nil
 	}
 
+	// Skip the checks that apply only on import.
 	opts := s.Parse
 	opts.New = false
-	opts.Target = nil // these checks only apply on import
+	opts.Target = nil
 	doc, err := formats.Parse(stored, opts)
 	if err != nil {
 		return nil

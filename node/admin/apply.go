@@ -98,9 +98,12 @@ type applyAttempt struct {
 	s *server
 	r *request
 	// before is the state that the request was compared with.
-	before    *catalog.State
+	before *catalog.State
+	// documents is in the request's order. It is complete, so that its indexes are those in declared, unless the
+	// attempt ends early because a document is invalid.
 	documents []*appliedDocument
-	deleted   []string
+	// deleted lists the products first, and then the APIs.
+	deleted []string
 	// owed has the warnings about deleted products whose consumers are owed lost units.
 	owed map[string][]config.Problem
 	set  catalog.ChangeSet
@@ -139,7 +142,7 @@ func (a *applyAttempt) run(body api.Apply, note string) (*api.Applied, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		a.rejectDocument(i, a.addDocument(i, d))
+		a.rejectDocumentOnError(i, a.addDocument(i, d))
 	}
 	if a.rejected != nil { // the resulting state is unknown, and so is what to prune
 		return nil, a.failure()
@@ -270,19 +273,21 @@ func (a *applyAttempt) addDeletions(body api.Apply) {
 		_, kept := a.declared[key]
 		switch err := a.r.checkScope(key); {
 		case err != nil:
-			a.reject(key, err)
+			a.rejectOnError(key, err)
 		case kept:
-			a.reject(key, rejection(http.StatusUnprocessableEntity, "%q cannot be both deployed and deleted", key))
+			a.rejectOnError(key, rejection(http.StatusUnprocessableEntity, "%q cannot be both deployed and deleted", key))
 		case exists: // otherwise, the result is already as requested
 			change := catalog.Delete(key)
 			change.If = ifUnchanged(&entry)
 			a.set = append(a.set, change)
-			if entry.Draft.Offer == nil {
+			if isProduct := entry.Draft.Offer != nil; !isProduct {
 				apis = append(apis, key)
 				continue
 			}
+
 			a.deleted = append(a.deleted, key)
-			a.reject(key, a.s.inUnitOf(a.r, key, a.s.Control.CheckDelete(a.r.Context(), key)))
+			err := a.s.Control.CheckDelete(a.r.Context(), key)
+			a.rejectOnError(key, a.s.inUnitOf(a.r, key, err))
 			if warnings := a.s.owedWarnings(a.r, key, ""); warnings != nil {
 				a.owed[key] = warnings
 			}
@@ -302,12 +307,12 @@ func (a *applyAttempt) check(now *catalog.State) (*catalog.State, error) {
 		d.aboutUnits = units[i].Warnings
 		if denied[d.doc.API.Key] == nil {
 			_, err := a.s.checkSecrets(a.r, d.doc, true)
-			a.rejectDocument(i, cmp.Or(err, unitError(units[i])))
+			a.rejectDocumentOnError(i, cmp.Or(err, unitError(units[i])))
 		}
 	}
 
 	for _, c := range a.set {
-		a.reject(c.Subject(), denied[c.Subject()])
+		a.rejectOnError(c.Subject(), denied[c.Subject()])
 	}
 
 	for _, c := range conflicts {
@@ -315,9 +320,9 @@ func (a *applyAttempt) check(now *catalog.State) (*catalog.State, error) {
 		switch {
 		case denied[c.Key] != nil:
 		case catalog.IsDeployConflict(c.Err):
-			a.reject(c.Key, a.conflict(a.documents[i].doc, c.Err))
+			a.rejectOnError(c.Key, a.conflict(a.documents[i].doc, c.Err))
 		case declared && a.documents[i].conditional:
-			a.reject(c.Key, staleDraft(c.Key))
+			a.rejectOnError(c.Key, staleDraft(c.Key))
 		default:
 			return nil, errOutdated
 		}
@@ -383,7 +388,7 @@ func (a *applyAttempt) conflict(doc *reader.Document, err error) error {
 	return e
 }
 
-// describe returns the response to a dry run, with the warnings about the resulting state.
+// describe returns the response to the apply, with the warnings about the resulting state.
 func (a *applyAttempt) describe(after *catalog.State) (*api.Applied, error) {
 	scope := a.r.scope()
 	list := func() []catalog.Summary { return scope.summaries(after.Summaries()) }
@@ -416,17 +421,17 @@ func (a *applyAttempt) describe(after *catalog.State) (*api.Applied, error) {
 	return response, nil
 }
 
-// reject records why the change to an API or product is rejected, unless err is nil.
-func (a *applyAttempt) reject(key string, err error) {
+// rejectOnError records why the change to an API or product is rejected, unless err is nil.
+func (a *applyAttempt) rejectOnError(key string, err error) {
 	if i, declared := a.declared[key]; declared {
-		a.rejectDocument(i, err)
+		a.rejectDocumentOnError(i, err)
 	} else if err != nil {
 		a.rejected = append(a.rejected, a.rejectionOf(err, nil, key))
 	}
 }
 
-// rejectDocument records why a document is rejected, unless err is nil.
-func (a *applyAttempt) rejectDocument(position int, err error) {
+// rejectDocumentOnError records why a document is rejected, unless err is nil.
+func (a *applyAttempt) rejectDocumentOnError(position int, err error) {
 	if err != nil {
 		a.rejected = append(a.rejected, a.rejectionOf(err, &position, ""))
 	}

@@ -393,8 +393,9 @@ func (ir *importReader) consumers() error {
 		return errors.New("consumers must be a list")
 	}
 
+	// If the field is repeated, the last one wins.
 	ir.list = ir.list[:0]
-	ir.problems = nil // if the field is repeated, the last one wins
+	ir.problems = nil
 	bad := func(field, message string) {
 		path := fmt.Sprintf("$.consumers[%d].%s", len(ir.list), field)
 		ir.problems = append(ir.problems, config.Problem{Path: path, Message: message})

@@ -21,7 +21,7 @@ type access struct {
 	asksKey, asksToken bool
 	// signed is true if the HMAC step follows this one.
 	signed       bool
-	ways         []scopeRule
+	alternatives []scopeRule
 	optional     bool
 	authenticate []byte // WWW-Authenticate for clients without credentials
 	// scope is the challenge parameter that tells clients which scopes to log in with, if the API has a resource.
@@ -31,16 +31,24 @@ type access struct {
 // authentication returns the API-level step at the given index in the order table, adapted to the endpoint's
 // security requirements.
 func (a *API) authentication(slot int, endpoint *config.Endpoint) Step {
-	plugins := order[slot].plugins
-	switch {
-	case endpoint.Access == nil:
-	case needsSignature(a.from, endpoint.Access): // the key still comes first, so that an unknown one costs no signature check
-		if plugins[0] == config.PluginAPIKey {
+	if endpoint.Access == nil {
+		return a.shared[slot]
+	}
+
+	// With a signature, the access step takes the key's position, so that an unknown key costs no signature check.
+	plugin := order[slot].plugins[0]
+	if needsSignature(a.from, endpoint.Access) {
+		if plugin == config.PluginAPIKey {
 			return newAccess(a.from, endpoint.Access, a.keys, nil)
 		}
-	case plugins[0] == config.PluginAPIKey || plugins[0] == config.PluginHMAC:
+		return a.shared[slot]
+	}
+
+	// Otherwise it takes the token's position, and replaces all three steps.
+	switch plugin {
+	case config.PluginAPIKey, config.PluginHMAC:
 		return nil
-	case plugins[0] == config.PluginJWT:
+	case config.PluginJWT:
 		token, _ := a.shared[slot].(*jwtAuth)
 		return newAccess(a.from, endpoint.Access, a.keys, token)
 	}
@@ -67,7 +75,7 @@ func newAccess(api *config.API, from *config.Access, keys *apiKey, token *jwtAut
 		if len(w.Scopes) > 0 {
 			rule.challenge = newScopeChallenge(api, w.Scopes)
 		}
-		a.ways = append(a.ways, rule)
+		a.alternatives = append(a.alternatives, rule)
 	}
 
 	if scopes := loginScopes(from); len(scopes) > 0 && api.Resource() != nil {
@@ -121,9 +129,9 @@ func (a *access) check(e *Exchange, wait bool) (key, token authResult) {
 		a.keys.hide(e)
 	}
 
-	mayReplace := a.asksKey && !key.sent && len(a.keys.claims) > 0
+	tokenMayReplaceKey := a.asksKey && !key.sent && len(a.keys.claims) > 0
 	switch {
-	case a.asksToken || mayReplace:
+	case a.asksToken || tokenMayReplaceKey:
 		value, unique := a.token.from.token(e.Request.Fields)
 		token = takeAuthResult(e, config.PluginJWT, len(value) > 0 || !unique, a.token.admit(e, wait))
 		if a.scope != nil && token.challenge != nil {
@@ -133,7 +141,7 @@ func (a *access) check(e *Exchange, wait bool) (key, token authResult) {
 		a.token.hide(e)
 	}
 
-	if mayReplace && (e.Consumer != nil || token.forbids()) {
+	if tokenMayReplaceKey && (e.Consumer != nil || token.forbids()) {
 		key = token
 	}
 	if !a.asksToken {
@@ -161,12 +169,12 @@ func (r *authResult) orBetter(earlier *authResult) *authResult {
 	return earlier
 }
 
-var errUnknownWay = errors.New("an alternative of the auth rule names no credentials, or some that can't be checked here")
+var errUnknownAlternative = errors.New("an alternative of the auth rule names no credentials, or some that can't be checked here")
 
 // decide returns nil if the client is authorized. Otherwise it returns the most helpful rejection.
 func (a *access) decide(e *Exchange, key, token *authResult) *authResult {
 	anonymous := !key.sent && !token.sent
-	if len(a.ways) == 0 || (a.optional && anonymous) {
+	if len(a.alternatives) == 0 || (a.optional && anonymous) {
 		return nil
 	}
 
@@ -177,13 +185,13 @@ func (a *access) decide(e *Exchange, key, token *authResult) *authResult {
 	if a.asksToken && token.rejected == nil {
 		valid |= config.WithToken
 	}
-	if a.signed {
+	if a.signed { // the HMAC step verifies it next
 		valid |= config.WithSignature
 	}
 
 	var best *authResult
-	for i := range a.ways {
-		w := &a.ways[i]
+	for i := range a.alternatives {
+		w := &a.alternatives[i]
 		var result *authResult
 		switch {
 		case w.Needs.Has(config.WithToken) && token.rejected != nil:
@@ -191,7 +199,7 @@ func (a *access) decide(e *Exchange, key, token *authResult) *authResult {
 		case w.Needs.Has(config.WithKey) && key.rejected != nil:
 			result = key
 		case !w.Admits(valid):
-			result = &authResult{rejected: apierror.Internal, cause: errUnknownWay}
+			result = &authResult{rejected: apierror.Internal, cause: errUnknownAlternative}
 		default:
 			result = w.check(e)
 		}
@@ -222,7 +230,7 @@ func (a *access) Serve(e *Exchange) (responded bool, err error) {
 }
 
 func (a *access) Explain(e *Exchange) Finding {
-	if len(a.ways) == 0 {
+	if len(a.alternatives) == 0 {
 		a.check(e, false)
 		return pass(e.term("the document marks this route as public", "the route needs no credentials"))
 	}
@@ -250,15 +258,15 @@ func (a *access) Explain(e *Exchange) Finding {
 	case result.rejected == apierror.ScopeMissing:
 		lacks := e.term("the token lacks some of the scopes that the document requires: ",
 			"the token lacks some of the required scopes: ")
-		return reject(result.rejected, lacks+describeScopes(a.ways))
+		return reject(result.rejected, lacks+describeScopes(a.alternatives))
 	}
 	return reject(result.rejected, reason)
 }
 
 // describeScopes describes the scopes that each alternative requires of a token.
-func describeScopes(ways []scopeRule) string {
+func describeScopes(alternatives []scopeRule) string {
 	var all []string
-	for _, w := range ways {
+	for _, w := range alternatives {
 		if len(w.Scopes) > 0 && w.Needs.Has(config.WithToken) {
 			all = append(all, strings.Join(w.Scopes, " and "))
 		}

@@ -56,7 +56,7 @@ func (u *usageCost) report(e *Exchange) {
 
 // withoutUsage removes the token usage event from a streamed response.
 func withoutUsage(resp *upstream.Response) {
-	filter := new(jsonscan.Extra)
+	filter := new(jsonscan.UsageFilter)
 	switch {
 	case resp.Coming != nil:
 		resp.Coming.Through(filter)

@@ -90,7 +90,7 @@ func PlanFault(plan string) string {
 // sees such a key, and because keys issued by other systems often start with the same characters.
 func DigestPrefix(digest [sha256.Size]byte) string { return fmt.Sprintf("sha256-%x", digest[:4]) }
 
-// consumers holds all consumers, sorted by API and ID. The callers index is derived from them and from the live
+// consumers holds all consumers, sorted by owner and ID. The callers index is derived from them and from the live
 // products, and is shared between clones of a State.
 type consumers struct {
 	byID    *btree.BTreeG[*Consumer]
@@ -195,7 +195,7 @@ func (s *State) putConsumer(old *Consumer, c ConsumerCommand) error {
 	return nil
 }
 
-// replace swaps a consumer for another with the same API and ID. Either may be nil.
+// replace swaps a consumer for another with the same owner and ID. Either may be nil.
 func (cs *consumers) replace(old, updated *Consumer) {
 	if updated != nil {
 		cs.byID.Set(updated)
@@ -205,7 +205,7 @@ func (cs *consumers) replace(old, updated *Consumer) {
 	cs.reindex(old, updated)
 }
 
-// removeAll removes all consumers of an API.
+// removeAll removes all consumers of an owner.
 func (cs *consumers) removeAll(owner string) {
 	var all []*Consumer
 	cs.scan(owner, "", func(c *Consumer) bool {
@@ -217,7 +217,7 @@ func (cs *consumers) removeAll(owner string) {
 	}
 }
 
-// scan visits an API's consumers in ID order, starting after the given ID.
+// scan visits an owner's consumers in ID order, starting after the given ID.
 func (cs *consumers) scan(owner, after string, visit func(*Consumer) bool) {
 	cs.byID.Ascend(&Consumer{Owner: owner, ID: after}, func(c *Consumer) bool {
 		if c.Owner != owner {
@@ -230,7 +230,7 @@ func (cs *consumers) scan(owner, after string, visit func(*Consumer) bool) {
 // Callers returns the consumer index, which keeps reflecting later changes to the state.
 func (s *State) Callers() *Callers { return s.callers }
 
-// Consumer returns the API's consumer with the given ID, or nil.
+// Consumer returns the owner's consumer with the given ID, or nil.
 func (s *State) Consumer(owner, id string) *Consumer {
 	c, _ := s.byID.Get(&Consumer{Owner: owner, ID: id})
 	return c
@@ -251,7 +251,7 @@ func (s *State) ConsumersFor(api, id string) (list []*Consumer) {
 	return list
 }
 
-// EachConsumerOf visits an API's consumers in ID order until visit returns false.
+// EachConsumerOf visits an owner's consumers in ID order until visit returns false.
 func (s *State) EachConsumerOf(owner string, visit func(*Consumer) bool) { s.scan(owner, "", visit) }
 
 // Label is a name-value pair attached to a consumer, such as organisation=acme-inc.

@@ -29,7 +29,7 @@ type Descriptor struct {
 	Limit *DescriptorLimit
 	// Descriptors match the next entry.
 	Descriptors []Descriptor
-	// QuotaMode reports that the limit is exceeded without rejecting the request.
+	// QuotaMode rejects a request only if all of its descriptors in this mode are over their limits.
 	QuotaMode bool
 	// ShareThreshold makes all values that match a wildcard share one counter.
 	ShareThreshold bool
@@ -105,7 +105,7 @@ func (c *RateLimitConfig) Limits() (all []quota.Limit) {
 			Fixed:        true,
 			By:           ByDescriptor,
 			MaxCallers:   quota.DefaultMaxCallers,
-			Plans:        []quota.Plan{{Name: "own", Max: math.MaxUint32}},
+			Plans:        []quota.Plan{{Name: "own", Max: math.MaxUint32}}, // makes TakesMaxFromRequest true
 		})
 	}
 

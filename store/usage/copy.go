@@ -136,22 +136,22 @@ func (f *Files) adopt(part string, span Span, latest int64) (bool, error) {
 	defer f.mu.Unlock()
 
 	for i := range f.files {
-		if one := &f.files[i]; one.From < span.To && span.From < one.To {
+		if dataFile := &f.files[i]; dataFile.From < span.To && span.From < dataFile.To {
 			return false, nil
 		}
 	}
 
-	one := file{Span: span}
+	dataFile := file{Span: span}
 	if latest > 0 { // Expire uses the modification time
 		if err := os.Chtimes(part, time.Time{}, time.UnixMilli(latest)); err != nil {
 			return false, err
 		}
 	}
-	if err := errors.Join(os.Rename(part, f.path(&one)), syncDir(f.dir)); err != nil {
+	if err := errors.Join(os.Rename(part, f.path(&dataFile)), syncDir(f.dir)); err != nil {
 		return false, err
 	}
 
-	f.files = append(f.files, one)
+	f.files = append(f.files, dataFile)
 	f.sort()
 	return true, nil
 }

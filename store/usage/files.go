@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -12,8 +11,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/tollgate/tollgate/store/quota"
 )
 
 const (
@@ -76,7 +73,7 @@ func Open(dir string, logger *slog.Logger) (*Files, error) {
 	f := &Files{dir: dir, logger: logger}
 	err := os.MkdirAll(dir, 0o700)
 	if err == nil {
-		err = f.list()
+		err = f.load()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("usage records: %w", err)
@@ -84,25 +81,25 @@ func Open(dir string, logger *slog.Logger) (*Files, error) {
 	return f, nil
 }
 
-func (f *Files) path(one *file) string { return filepath.Join(f.dir, one.name()) }
+func (f *Files) path(dataFile *file) string { return filepath.Join(f.dir, dataFile.name()) }
 
-// list scans the directory and opens the last file for writing.
-func (f *Files) list() error {
+// load scans the directory, removes unfinished files and opens the last file for writing.
+func (f *Files) load() error {
 	entries, err := os.ReadDir(f.dir)
 	if err != nil {
 		return err
 	}
 
 	for _, entry := range entries {
-		var one file
+		var dataFile file
 		var err error
 		kind := filepath.Ext(entry.Name())
 		switch name := strings.TrimSuffix(entry.Name(), kind); strings.TrimPrefix(kind, ".") {
 		case "open":
-			one.open = true
-			_, err = fmt.Sscanf(name, "%x", &one.From)
+			dataFile.open = true
+			_, err = fmt.Sscanf(name, "%x", &dataFile.From)
 		case "usage":
-			_, err = fmt.Sscanf(name, "%x-%x", &one.From, &one.To)
+			_, err = fmt.Sscanf(name, "%x-%x", &dataFile.From, &dataFile.To)
 		case "archive":
 			a, err := parseArchive(entry.Name())
 			if err != nil {
@@ -121,7 +118,7 @@ func (f *Files) list() error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", entry.Name(), err)
 		}
-		f.files = append(f.files, one)
+		f.files = append(f.files, dataFile)
 	}
 
 	f.sort()
@@ -148,13 +145,13 @@ func (f *Files) latest() *file { return &f.files[len(f.files)-1] }
 
 // resume reopens the open file and truncates it after its last complete batch.
 func (f *Files) resume() error {
-	one := f.latest()
-	out, err := os.OpenFile(f.path(one), os.O_RDWR, 0)
+	dataFile := f.latest()
+	out, err := os.OpenFile(f.path(dataFile), os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
 
-	one.To = one.From
+	dataFile.To = dataFile.From
 	f.out = out
 	f.enc = newEncoder()
 	f.first = 0
@@ -168,7 +165,7 @@ func (f *Files) resume() error {
 			if err != nil {
 				break
 			}
-			if isBatch && b.more {
+			if isBatch && b.more { // a batch that spans frames is complete only with its last one
 				continue
 			}
 
@@ -176,7 +173,9 @@ func (f *Files) resume() error {
 				f.first = b.At
 			}
 			f.size = d.at
-			one.To = max(one.To, to)
+			dataFile.To = max(dataFile.To, to)
+
+			// Frames refer to sources by number, so the encoder must continue the file's numbering.
 			for n := len(f.enc.sources); n < len(d.sources); n++ {
 				f.enc.sources[d.sources[n]] = uint64(n)
 			}
@@ -198,8 +197,8 @@ func (f *Files) resume() error {
 
 // begin starts a new file for the entries after the given log index.
 func (f *Files) begin(from uint64) error {
-	one := file{Span: Span{from, from}, open: true}
-	out, err := os.OpenFile(f.path(&one), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	dataFile := file{Span: Span{from, from}, open: true}
+	out, err := os.OpenFile(f.path(&dataFile), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
@@ -207,7 +206,7 @@ func (f *Files) begin(from uint64) error {
 		return errors.Join(err, out.Close())
 	}
 
-	f.files = append(f.files, one)
+	f.files = append(f.files, dataFile)
 	f.out = out
 	f.enc = newEncoder()
 	f.size = int64(len(magic))
@@ -291,8 +290,8 @@ func (f *Files) flush(index uint64) (*os.File, error) {
 	if f.out == nil {
 		return nil, errClosed
 	}
-	if one := f.latest(); index > one.From && f.lost == nil {
-		f.pending = appendCovered(f.pending, one.From, min(index, one.To))
+	if dataFile := f.latest(); index > dataFile.From && f.lost == nil {
+		f.pending = appendCovered(f.pending, dataFile.From, min(index, dataFile.To))
 	}
 	return f.out, f.write()
 }
@@ -349,15 +348,15 @@ func (f *Files) Restored(index uint64) error {
 	return f.rotate(index)
 }
 
-// Expire deletes the files whose latest record is older than the given time.
+// Expire empties the closed files that were last modified before the given time.
 func (f *Files) Expire(before time.Time) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	var names []string
 	for i := range f.files {
-		if one := &f.files[i]; !one.open {
-			names = append(names, one.name())
+		if dataFile := &f.files[i]; !dataFile.open {
+			names = append(names, dataFile.name())
 		}
 	}
 	for i := range f.archives {
@@ -387,159 +386,4 @@ func (f *Files) Close() error {
 	err := errors.Join(f.write(), f.out.Sync(), f.out.Close())
 	f.out = nil
 	return err
-}
-
-// batches calls visit for each batch in the span, in order. The visit function must not retain the batch. Files
-// with nothing newer than the since argument are skipped. If onlyFormer is true, only former consumers are
-// decoded. The optional covered function is called after each file.
-func (f *Files) batches(
-	span Span, since time.Time, onlyFormer bool, visit func(*Batch) error, covered func(Span) error,
-) error {
-	f.mu.Lock()
-	files := slices.Clone(f.files)
-	size := f.size
-	next := f.next
-	if f.unwritten != 0 {
-		files[len(files)-1].To = f.unwritten - 1
-	}
-	f.mu.Unlock()
-
-	for i := range files {
-		one := &files[i]
-		part := Span{max(one.From, span.From), min(one.To, span.To)}
-		if part.To <= part.From {
-			continue
-		}
-
-		var from location
-		if next.isFor(one, part) {
-			from = next
-		}
-		if err := f.readFile(one, from, part, size, since, onlyFormer, visit); err != nil {
-			return fmt.Errorf("usage records in %s: %w", f.path(one), err)
-		}
-		if covered != nil {
-			if err := covered(part); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// readFile visits one file's batches, starting at the given location. The size argument is the length of the
-// open file.
-func (f *Files) readFile(
-	one *file, first location, span Span, size int64, since time.Time, onlyFormer bool, visit func(*Batch) error,
-) error {
-	in, err := os.Open(f.path(one))
-	if errors.Is(err, os.ErrNotExist) && one.open { // rotated in the meantime
-		closed := *one
-		f.mu.Lock()
-		if i := slices.IndexFunc(f.files, func(o file) bool { return o.From == one.From }); i >= 0 {
-			closed = f.files[i]
-		}
-		f.mu.Unlock()
-		in, err = os.Open(f.path(&closed))
-	}
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-
-	if info, err := in.Stat(); err != nil || (!one.open && info.ModTime().Before(since)) {
-		return err
-	}
-	if _, err := in.Seek(first.at, io.SeekStart); err != nil {
-		return err
-	}
-
-	from := io.Reader(in)
-	if one.open { // a write may be in progress
-		from = io.LimitReader(in, size-first.at)
-	}
-	return read(from, first, span, onlyFormer, visit)
-}
-
-// read visits the batches in a reader that is already positioned at the given location.
-func read(from io.Reader, first location, span Span, onlyFormer bool, visit func(*Batch) error) error {
-	d, err := newDecoderAt(from, first)
-	if err != nil {
-		return err
-	}
-
-	d.onlyFormer = onlyFormer
-	var b Batch
-	for {
-		at := d.at
-		sources := slices.Clip(d.sources)
-		_, _, isBatch, err := d.next(&b)
-		if err == io.EOF {
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("%w: stop the node, delete the file and start the node again, which copies it from another member",
-				err)
-		}
-
-		if isBatch && span.From < b.Index && b.Index <= span.To {
-			b.location = location{b.Index, at, sources}
-			if err := visit(&b); err != nil {
-				return err
-			}
-		}
-	}
-}
-
-// location is the position of a batch in its file. The webhook sender repeatedly asks for the records after the
-// last one it sent, and without a saved position, each call would reread the whole file.
-type location struct {
-	index uint64 // the batch's log index, or 0 for no location
-	at    int64  // byte offset
-	// sources holds the sources that the file defined before this position.
-	sources []quota.Source
-}
-
-// isFor reports whether the location is in the given file, and no later than the start of span.
-func (l *location) isFor(one *file, span Span) bool {
-	return one.From < l.index && l.index <= one.To && l.index <= span.From+1
-}
-
-var errEnough = errors.New("enough records")
-
-// Next returns up to n records that follow the given record, in log order. Pass index 0 to start from the
-// beginning. Other clusters' records are left out. Next stops at the first gap, because a receiver that
-// confirmed a later record would never get the records that are copied into the gap.
-func (f *Files) Next(index uint64, part, n int, consumers Consumers) (list []Record, err error) {
-	f.mu.Lock()
-	span := Span{max(index, 1) - 1, f.latest().To} // a gap that opens from now on comes after this span
-	f.mu.Unlock()
-	if gaps := f.Gaps(span); len(gaps) > 0 {
-		span.To = gaps[0].From
-	}
-
-	first := true
-	err = f.batches(span, time.Time{}, false, func(b *Batch) error {
-		if first {
-			first = false
-			f.mu.Lock()
-			f.next = b.location
-			f.mu.Unlock()
-		}
-
-		for i := range b.Records {
-			if b.Index == index && i <= part {
-				continue
-			}
-			list = append(list, newRecord(b, i))
-			if len(list) == n {
-				return errEnough
-			}
-		}
-		return nil
-	}, nil)
-	if err != nil && !errors.Is(err, errEnough) {
-		return nil, err
-	}
-	return list, f.resolveNames(list, consumers, nil)
 }

@@ -284,8 +284,8 @@ func (f *Files) Limits(q Query) ([]RecordedLimit, error) {
 	})
 
 	list := make([]RecordedLimit, 0, len(found))
-	for _, one := range found {
-		list = append(list, *one)
+	for _, match := range found {
+		list = append(list, *match)
 	}
 	slices.SortFunc(list, func(a, b RecordedLimit) int {
 		return cmp.Or(

@@ -22,8 +22,8 @@ const runningBatchSize = 1024
 // batches visits the records in batches that are marked as provisional.
 func (r *Running) batches(visit func(*Batch) error) error {
 	b := &Batch{At: r.At, provisional: true}
-	for one := range r.Records {
-		b.Records = append(b.Records, one)
+	for record := range r.Records {
+		b.Records = append(b.Records, record)
 		if len(b.Records) < runningBatchSize {
 			continue
 		}

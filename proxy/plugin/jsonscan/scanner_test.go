@@ -362,7 +362,7 @@ func TestExtra(t *testing.T) {
 		}
 		rest := rapid.SampledFrom([]string{"", "data: x", `data: {"choices":[],"usage":{"a":1}}`}).Draw(t, "rest")
 		body, want = body+rest, want+rest
-		var x Extra
+		var x UsageFilter
 		var got []byte
 		for left := []byte(body); len(left) > 0; {
 			n := rapid.IntRange(1, min(len(left), 40)).Draw(t, "piece")
@@ -383,7 +383,7 @@ func TestExtra(t *testing.T) {
 // looked at again.
 func TestLongEvents(t *testing.T) {
 	t.Parallel()
-	var x Extra
+	var x UsageFilter
 	long := "data: {\"choices\":[],\"usage\":{\"a\":\"" + strings.Repeat("x", 2*MaxEvent)
 	on, most := 0, 0
 	for i := 0; i < len(long); i += 1000 {
@@ -422,7 +422,7 @@ func FuzzExtra(f *testing.F) {
 	f.Add([]byte("data: {\"choices\":[],\"usage\":{}}\r\n\r\ndata: 1\n\n"), 31)
 	f.Fuzz(func(t *testing.T, body []byte, at int) {
 		at = min(max(at, 0), len(body))
-		var x Extra
+		var x UsageFilter
 		got := bytes.Clone(x.Pass(body[:at]))
 		got = append(append(got, x.Pass(body[at:])...), x.Rest()...)
 		if len(got) > len(body) || !bytes.Contains(body, emptyList) && !bytes.Equal(got, body) {

@@ -1,6 +1,6 @@
 // Package rewrite implements the path rewriting rules of the URI_REWRITE plugin.
 //
-// A uriPattern is an RE2 regular expression that must match the whole path after /{domainKey}, without the
+// A uriPattern is an RE2 regular expression that must match the whole path after /{apiName}, without the
 // query. As in the TOAST gateway, the text outside groups is part of the regular expression too, so "." matches
 // any character. Besides (…) and (?<name>…), a pattern may use {name} for ([^/]+) and {name:regex} for (regex).
 // All groups are numbered by their starting position. Java syntax that RE2 lacks or interprets differently is
@@ -81,7 +81,7 @@ func Check(uriPattern, rewriteURI string) error {
 // Append appends the rewritten path, including any query from the template, and reports whether the pattern
 // matched. If it didn't, or on error, dst is returned unchanged.
 //
-// path is the validated raw path after /{domainKey}, without the query, and must not overlap dst. The error
+// path is the validated raw path after /{apiName}, without the query, and must not overlap dst. The error
 // wraps ErrResult, or ErrForm if a leading group did not supply the first slash.
 //
 // Append only allocates to grow dst, for errors, and for very long paths (see maxMarks).

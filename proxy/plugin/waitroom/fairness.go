@@ -40,7 +40,7 @@ type share struct {
 
 	maxLead      uint64
 	blockedUntil time.Time
-	// With a round trip longer than slowest, the node would keep units unused, so it doesn't claim its turns.
+	// With a round trip longer than maxRoundTrip, the node would keep units unused, so it doesn't claim its turns.
 	maxRoundTrip time.Duration
 	// surplus is set from when the others have left units unused until the next rejection. The node then neither yields
 	// nor adds to its lead.
@@ -55,17 +55,17 @@ func (s *share) yields() bool {
 	return s.position.Lead+s.unreported >= s.maxLead && time.Now().Before(s.expires)
 }
 
-// rejected notes that the counter has rejected a waiting request. The receiver may be nil.
-func (s *share) rejected() {
+// recordRejection notes that the counter has rejected a waiting request. The receiver may be nil.
+func (s *share) recordRejection() {
 	if s != nil {
 		s.blockedUntil = time.Now().Add(blockedFor)
 		s.surplus = false
 	}
 }
 
-// join starts tracking a counter. The caller holds the lock.
-func (r *Room) join(counter quota.Queue) {
-	if r.turns == nil || r.life.Err() != nil {
+// trackShare starts tracking a counter. The caller holds the lock.
+func (r *Room) trackShare(counter quota.Queue) {
+	if r.turns == nil || r.ctx.Err() != nil {
 		return
 	}
 
@@ -86,8 +86,8 @@ func (r *Room) join(counter quota.Queue) {
 	}
 }
 
-// admitted adds a request to the shares of its counters. If it has yielded in vain, the others can't use the units.
-func (r *Room) admitted(counters []quota.Queue, yieldedInVain bool) {
+// recordAdmission adds a request to the shares of its counters. If it has yielded in vain, the others can't use the units.
+func (r *Room) recordAdmission(counters []quota.Queue, yieldedInVain bool) {
 	if len(counters) == 0 {
 		return
 	}
@@ -117,7 +117,7 @@ func (r *Room) report() {
 	var roundTrip time.Duration
 	for reports := r.reports(0); len(reports) > 0; reports = r.reports(roundTrip) {
 		sent := time.Now()
-		ctx, cancel := context.WithTimeout(r.life, turns.Lifetime)
+		ctx, cancel := context.WithTimeout(r.ctx, turns.Lifetime)
 		positions, err := r.turns.CompareTurns(ctx, reports)
 		cancel()
 		roundTrip = time.Since(sent)
@@ -137,7 +137,7 @@ func (r *Room) reports(roundTrip time.Duration) (reports []turns.Report) {
 
 	now := time.Now()
 	for counter, s := range r.shares { // the map's random order gives every share its chance
-		if len(reports) == turns.MaxReports || r.life.Err() != nil {
+		if len(reports) == turns.MaxReports || r.ctx.Err() != nil {
 			break
 		}
 		blocked := r.queues[counter] != nil && now.Before(s.blockedUntil) && roundTrip <= s.maxRoundTrip

@@ -3,6 +3,9 @@
 // Waiting is not part of the count. A waiter has nothing, and simply asks again when its units may be there, so every guarantee
 // of the limit still applies. The room only decides who asks next: each counter has a queue on each node, and only the
 // requests at its front ask.
+//
+// When several nodes wait for the same counter, a node that has had more than its share yields to the others for a
+// while, so that the one nearest to the leader doesn't get all the units. See fairness.go.
 package waitroom
 
 import (
@@ -58,12 +61,13 @@ var ErrNoRoom = errors.New("too many requests are waiting")
 type Room struct {
 	waiting, turnedAway atomic.Int64
 
-	// The reporter talks to turns while there are shares and life lasts, which is when reporting is set.
+	// The reporter goroutine compares this node's shares with the other nodes'. It runs, with reporting set, until there
+	// are no shares left or ctx is canceled.
 	turns     Turns
 	reporter  sync.WaitGroup
 	reporting atomic.Bool
-	life      context.Context
-	endLife   context.CancelFunc
+	ctx       context.Context
+	cancel    context.CancelFunc
 
 	mu     sync.Mutex
 	queues map[quota.ID]*queue
@@ -82,38 +86,16 @@ func New(turns Turns) *Room {
 		shares:     map[quota.ID]*share{},
 		outlasting: map[counterName]int{},
 	}
-	r.life, r.endLife = context.WithCancel(context.Background())
+	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
 
 // Close stops taking turns with other nodes.
 func (r *Room) Close() {
 	r.mu.Lock()
-	r.endLife()
+	r.cancel()
 	r.mu.Unlock()
 	r.reporter.Wait()
-}
-
-// queue holds the requests that wait for one counter, in the order of their arrival.
-type queue struct {
-	quota.Queue
-	waiters []*waiter
-	// front is how many of the first waiters may ask.
-	front int
-	// due is when the counter will have dueUnits, which it lacked for the latest request that asked. It is zero if they may come
-	// back at any time.
-	due      time.Time
-	dueUnits uint64
-}
-
-// waiter is a request in a queue. Its fields are protected by the room's lock.
-type waiter struct {
-	units    uint64
-	deadline time.Time
-	// wake is signaled when the waiter has reached the front or has been dismissed.
-	wake chan struct{}
-	// dismissed is 0 unless the waiter's units are too far away, in which case it says how far.
-	dismissed time.Duration
 }
 
 // Waiting returns the number of requests that are waiting.
@@ -160,7 +142,7 @@ func (r *Room) Take(limits Limits, request *quota.Request, client Client) (quota
 
 	v, err := limits.Take(request)
 	if v.Admitted && counters != nil {
-		r.admitted(counters, false)
+		r.recordAdmission(counters, false)
 	}
 	if err != nil || !allowsWait(&v) {
 		return v, err
@@ -204,7 +186,7 @@ func counterOf(counters []quota.Queue, limit *quota.Limit) (quota.Queue, bool) {
 
 // visit is one request's stay in the room.
 type visit struct {
-	*Room
+	room    *Room
 	limits  Limits
 	request *quota.Request
 	client  Client
@@ -234,7 +216,7 @@ func (r *Room) beginWait(request *quota.Request, client Client, v quota.Verdict)
 
 // wait takes a request through the queue of each limit that rejects it.
 func (r *Room) wait(limits Limits, request *quota.Request, client Client, v quota.Verdict) (quota.Verdict, error) {
-	s := &visit{Room: r, limits: limits, request: request, client: client, verdict: v}
+	s := &visit{room: r, limits: limits, request: request, client: client, verdict: v}
 	arrived := time.Now()
 
 	for allowsWait(&s.verdict) {
@@ -271,10 +253,10 @@ func (r *Room) wait(limits Limits, request *quota.Request, client Client, v quot
 // enqueue adds a waiter to a counter's queue. It returns nil if the waiter can't be served in time, or if there is no
 // room.
 func (s *visit) enqueue(counter quota.Queue, w *waiter) *queue {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.room.mu.Lock()
+	defer s.room.mu.Unlock()
 
-	q := s.queues[counter.Counter]
+	q := s.room.queues[counter.Counter]
 	if q == nil {
 		q = &queue{front: 1}
 	}
@@ -284,104 +266,33 @@ func (s *visit) enqueue(counter quota.Queue, w *waiter) *queue {
 		q.dueUnits = w.units
 	}
 
-	if len(q.waiters) >= MaxQueued || s.waiting.Load() >= MaxWaiting {
-		s.turnedAway.Add(1)
+	if len(q.waiters) >= MaxQueued || s.room.waiting.Load() >= MaxWaiting {
+		s.room.turnedAway.Add(1)
 		return nil
 	}
 
-	s.queues[counter.Counter] = q
+	s.room.queues[counter.Counter] = q
 	q.waiters = append(q.waiters, w)
-	s.waiting.Add(1)
-	s.shorten(w)
-	s.dismissLate(q)
-	if w.dismissed > 0 {
-		s.verdict.RetryAfter = max(s.verdict.RetryAfter, w.dismissed)
+	s.room.waiting.Add(1)
+	s.room.shorten(w)
+	s.room.dismissLate(q)
+	if w.dismissed {
+		s.verdict.RetryAfter = max(s.verdict.RetryAfter, w.retryAfter)
 		return nil
 	}
 
-	s.join(counter)
+	s.room.trackShare(counter)
 	if s.hasAsked() {
-		s.shares[counter.Counter].rejected()
+		s.room.shares[counter.Counter].recordRejection()
 	}
 	return q
-}
-
-// dueOf returns the value of queue.due after a rejection.
-func dueOf(v *quota.Verdict) time.Time {
-	if v.Reason == quota.Reserved {
-		return time.Time{}
-	}
-	return time.Now().Add(v.RetryAfter)
-}
-
-// dismissLate removes the waiters whose units won't be available in time, even if no other node takes any. The caller holds
-// the lock.
-func (r *Room) dismissLate(q *queue) {
-	if q.due.IsZero() || len(q.waiters) == 0 {
-		return
-	}
-
-	firstUnits := q.waiters[0].units
-	unitsAhead := uint64(0)
-	r.remove(q, func(w *waiter) bool {
-		if w.units < q.dueUnits && !q.Limit.IsBucket() { // it may fit into what the window has left
-			return false
-		}
-
-		steps := (max(unitsAhead+w.units, firstUnits) - firstUnits) / q.Step
-		maxSteps := uint64(quota.MaxWaitMillis*time.Millisecond/q.Interval) + 1
-		due := q.due.Add(time.Duration(min(steps, maxSteps)) * q.Interval)
-		if due.After(w.deadline) {
-			w.dismissed = max(time.Until(due), 1)
-			w.signal()
-			return true
-		}
-		unitsAhead += w.units
-		return false
-	})
-}
-
-// remove takes waiters out of a queue, and wakes those at its front. The caller holds the lock.
-func (r *Room) remove(q *queue, leaves func(*waiter) bool) {
-	kept := q.waiters[:0]
-	for _, w := range q.waiters {
-		if !leaves(w) {
-			kept = append(kept, w)
-		}
-	}
-	removed := len(q.waiters) - len(kept)
-	if removed == 0 {
-		return
-	}
-
-	clear(q.waiters[len(kept):])
-	q.waiters = kept
-	r.waiting.Add(int64(-removed))
-	if len(kept) == 0 {
-		delete(r.queues, q.Counter)
-	}
-	q.wakeFront()
-}
-
-// wakeFront wakes the waiters that may ask. The caller holds the lock.
-func (q *queue) wakeFront() {
-	for _, w := range q.waiters[:min(len(q.waiters), q.front)] {
-		w.signal()
-	}
-}
-
-func (w *waiter) signal() {
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
 }
 
 // waitInQueue keeps a request in a queue until it has its verdict, or moves on because another limit has rejected it.
 func (s *visit) waitInQueue(q *queue, w *waiter) (movesOn bool, err error) {
 	limit := s.verdict.By
 	unitsLeft := uint64(0)
-	defer func() { s.dequeue(q, w, unitsLeft) }()
+	defer func() { s.room.dequeue(q, w, unitsLeft) }()
 
 	pause := time.Duration(0)
 	backoff := minBackoff
@@ -405,7 +316,7 @@ func (s *visit) waitInQueue(q *queue, w *waiter) (movesOn bool, err error) {
 		pause = min(v.RetryAfter, backoff)
 		if v.Admitted {
 			counters := s.limits.Queues(s.request, nil)
-			s.admitted(counters, s.yields)
+			s.room.recordAdmission(counters, s.yields)
 			counter, _ := counterOf(counters, limit)
 			unitsLeft = counter.Left
 		}
@@ -413,20 +324,20 @@ func (s *visit) waitInQueue(q *queue, w *waiter) (movesOn bool, err error) {
 		if !allowsWait(&v) || v.By.Name() != limit.Name() {
 			return allowsWait(&v), nil
 		}
-		s.rejected(q, w)
+		s.recordRejection(q, w)
 	}
 }
 
-// rejected notes that the queue's limit has rejected the request.
-func (s *visit) rejected(q *queue, w *waiter) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// recordRejection notes that the queue's limit has rejected the request.
+func (s *visit) recordRejection(q *queue, w *waiter) {
+	s.room.mu.Lock()
+	defer s.room.mu.Unlock()
 
 	q.front = 1
 	q.due = dueOf(&s.verdict)
 	q.dueUnits = w.units
-	s.shares[q.Counter].rejected()
-	s.dismissLate(q)
+	s.room.shares[q.Counter].recordRejection()
+	s.room.dismissLate(q)
 }
 
 // dequeue removes a waiter unless it was dismissed. The counter is known to have the given units left.
@@ -441,26 +352,29 @@ func (r *Room) dequeue(q *queue, w *waiter, left uint64) {
 	r.remove(q, func(other *waiter) bool { return other == w })
 }
 
-// awaitTurn blocks for at least the pause, and until the waiter is at the front. It returns false if the request must not ask
-// again, because it was dismissed, its time is up or its client has left.
+// awaitTurn blocks for the pause, and until the waiter is at the front. It returns false if the request must not ask
+// again, because it was dismissed, its time is up or its client has left. If the deadline passes during the call, a
+// waiter at the front gets one last attempt.
 func (s *visit) awaitTurn(q *queue, w *waiter, pause time.Duration) (asks bool, err error) {
 	begun := time.Now()
 	timer := time.NewTimer(clientCheckInterval)
 	defer timer.Stop()
 
 	for {
-		s.mu.Lock()
+		s.room.mu.Lock()
 		deadline := w.deadline
 		dismissed := w.dismissed
+		retryAfter := w.retryAfter
 		inFront := slices.Contains(q.waiters[:min(len(q.waiters), q.front)], w)
-		s.yields = s.shares[q.Counter].yields()
-		s.mu.Unlock()
+		s.yields = s.room.shares[q.Counter].yields()
+		s.room.mu.Unlock()
 
-		if dismissed > 0 {
-			s.verdict.RetryAfter = dismissed
+		if dismissed {
+			s.verdict.RetryAfter = retryAfter
 			return false, nil
 		}
-		if err := s.client.Check(); err != nil || !begun.Before(deadline) {
+		expiredOnEntry := !begun.Before(deadline)
+		if err := s.client.Check(); err != nil || expiredOnEntry {
 			return false, err
 		}
 
@@ -470,7 +384,7 @@ func (s *visit) awaitTurn(q *queue, w *waiter, pause time.Duration) (asks bool, 
 		} else if inFront {
 			wait = min(wait, pause-time.Since(begun))
 		}
-		if wait <= 0 { // at the front, even a request whose time is up asks once more
+		if wait <= 0 {
 			return inFront, nil
 		}
 

@@ -16,12 +16,19 @@ import (
 type reach struct {
 	// server is the backend's host and port, and base is its own path.
 	server, base string
-	// path is the folded path at the backend, or what all such paths begin with if open is set.
-	path string
-	open bool
+	// path is the folded path at the backend, or what all such paths begin with if isPrefix is set.
+	path     string
+	isPrefix bool
 	// rewritten is set if the path comes from a rewrite rather than from the client.
 	rewritten bool
 }
+
+// The literal part of a path ends at a variable or wildcard, and also at percent-encoding or a path parameter, which
+// backends interpret in different ways.
+const (
+	patternSpecials  = "{*?%;"
+	templateSpecials = "{%;"
+)
 
 // reaches returns where an endpoint's requests can go. A rewrite adds to this, since it may not match every request.
 func reaches(api *config.API, e *config.Endpoint) (all []reach) {
@@ -43,11 +50,11 @@ func reaches(api *config.API, e *config.Endpoint) (all []reach) {
 		server = strings.TrimSuffix(server, ":80")
 		server = strings.TrimSuffix(server, ":443")
 		r := reach{server: server, base: strings.TrimRight(u.Path, "/")}
-		all = append(all, r.below(e.Pattern, "{*?%;"))
+		all = append(all, r.below(e.Pattern, patternSpecials))
 		r.rewritten = true
 		if rewrite != nil {
 			to, _, _ := strings.Cut(rewrite.RewriteURI, "?")
-			all = append(all, r.below(to, "{%;"))
+			all = append(all, r.below(to, templateSpecials))
 		}
 	}
 	return all
@@ -57,32 +64,33 @@ func reaches(api *config.API, e *config.Endpoint) (all []reach) {
 func (r reach) below(pattern, special string) reach {
 	if i := strings.IndexAny(pattern, special); i >= 0 {
 		pattern = pattern[:i]
-		r.open = true
+		r.isPrefix = true
 	}
 
 	segments := strings.FieldsFunc(r.base+pattern, func(c rune) bool { return c == '/' })
 	r.path = strings.ToLower(strings.Join(segments, "/"))
-	if r.path != "" && (!r.open || strings.HasSuffix(pattern, "/")) {
+	if r.path != "" && (!r.isPrefix || strings.HasSuffix(pattern, "/")) {
 		r.path += "/"
 	}
 	return r
 }
 
-// meets reports whether requests to two different endpoints could have the same backend URL. If both forward the
+// overlaps reports whether requests to two different endpoints could have the same backend URL. If both forward the
 // client's path to the same base, the router keeps their patterns apart, except for what only backends treat alike.
-func (r reach) meets(other reach) bool {
+// For example, /** never gets a request for /mcp, whereas /MCP may be the same path to the backend.
+func (r reach) overlaps(other reach) bool {
 	if r.server != other.server {
 		return false
 	}
 	forwardAlike := r.base == other.base && !r.rewritten && !other.rewritten
-	if forwardAlike && (r.open || other.open) {
+	if forwardAlike && (r.isPrefix || other.isPrefix) {
 		return false
 	}
 	return r.includes(other.path) || other.includes(r.path)
 }
 
 func (r reach) includes(path string) bool {
-	if r.open {
+	if r.isPrefix {
 		return strings.HasPrefix(path, r.path)
 	}
 	return path == r.path
@@ -114,13 +122,13 @@ func (p *parser) checkMCPBypass(routes []*settings) {
 			continue
 		}
 		for _, r := range reaches(api, e) {
-			if onlyReads(e.Method) && r.open {
+			if onlyReads(e.Method) && r.isPrefix { // tool calls are POST requests, so a route such as GET /** is harmless
 				continue
 			}
 			for j, s := range routes {
-				if slices.ContainsFunc(guarded[j], r.meets) {
+				if slices.ContainsFunc(guarded[j], r.overlaps) {
 					hint := ""
-					if r.rewritten && r.open {
+					if r.rewritten && r.isPrefix {
 						hint = "; if its rewrite only adds a prefix, put it in the backend's URL instead"
 					}
 					p.Fail(s.get("mcp").Value, "could be bypassed through %s, which can reach the same backend "+
