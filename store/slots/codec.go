@@ -151,7 +151,7 @@ func flagIf(set bool, flag uint64) uint64 {
 
 // The encoding of a State. It omits the cluster time, which the store provides.
 //
-//	state     step:u lastID:u sessions:u { process heard:u } domains:u { key:s rules:u rule* } counters:u { counter } grant*
+//	state     step:u lastID:u sessions:u { process heard:u } owners:u { owner:s rules:u rule* } counters:u { counter } grant*
 //	rule      id:u seed:16 bytes endpoint:s by:s flags:u(1 shadow, 2 uncounted, 4 afterAuth) max:u wait:u
 //	          plans:u { name:s max:u } planClaim:s maxCallers:u
 //	counter   rule:u caller:16 bytes limit:u shares:u { node:s held:u want:u since:u(zigzag) next:u(zigzag) asked:u }

@@ -241,7 +241,7 @@ func (s *State) applyItem(c semaphore, node string, item Item, r *Rule) semaphor
 	}
 
 	c = s.allocate(c, r, node)
-	if c.waits(node) {
+	if c.waits(node) { // on request, ask the other holders to release their idle slots
 		for i := range c.shares {
 			if sh := &c.shares[i]; sh.node != node && sh.held > 0 && item.Ask {
 				sh.asked = s.step
@@ -249,6 +249,7 @@ func (s *State) applyItem(c semaphore, node string, item Item, r *Rule) semaphor
 		}
 	}
 
+	// If no node is waiting, the reporter may have up to half of the free slots for its future requests.
 	if i, ok := c.find(node); ok && !slices.ContainsFunc(c.shares, s.isEligible) {
 		c.shares[i].held += min(item.Spare, (c.free(r)+1)/2)
 	}
@@ -313,6 +314,7 @@ func (s *State) allocate(c semaphore, r *Rule, reporter string) semaphore {
 				first = sh
 			}
 		}
+		// If the first node in line has yet to confirm a grant, the free slots stay set aside for it; see confirmTimeout.
 		if first == nil || first.unconfirmed {
 			break
 		}
