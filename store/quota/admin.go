@@ -146,7 +146,7 @@ func (s *State) Adjust(t Target, add int64) error {
 	adjust := clamp(c.window.adjust + clamp(add))
 	c.raise(s, c.window.limitValue, adjust)
 
-	s.alert(c)
+	s.usageChanged(c)
 	if c.rule.callers != nil {
 		s.storeCounter(c)
 	}

@@ -5,7 +5,7 @@ package quota
 type Event struct {
 	Owner string
 	Name  LimitName
-	// Caller is zero for a limit-wide counter. Shared marks the overflow counter.
+	// Caller is zero for a limit-wide counter. Shared marks the overflow counter, and is unrelated to regions.
 	Caller Digest
 	Shared bool
 	// Percent is the threshold that was reached.
@@ -20,8 +20,9 @@ type Event struct {
 	Low *LowBalance
 }
 
-// alert reacts to a change in a window's usage.
-func (s *State) alert(c *counter) {
+// usageChanged reacts to a change in a window's usage or limit. It asks other regions for units if the window is
+// running low, and emits the alerts that are due.
+func (s *State) usageChanged(c *counter) {
 	s.watchUnits(c)
 	if s.hasAlerts(c) {
 		s.alertThresholds(c)
@@ -33,7 +34,7 @@ func (s *State) hasAlerts(c *counter) bool {
 	if len(c.rule.limit.Alerts) == 0 || s.version < VersionCallers || !c.running(s.now) {
 		return false
 	}
-	return !c.isShared() || c.window.max() > 0 // a region may have no share
+	return !c.spansRegions() || c.window.max() > 0 // a region may have no share
 }
 
 // alertThresholds emits one event for each threshold that the window has newly reached.
@@ -62,11 +63,14 @@ func (s *State) alertRejection(c *counter, units uint32) {
 		return
 	}
 
+	// needed is the window's usage with this request, if all running requests returned their reservations.
 	w := &c.window
 	settled := w.settled()
 	mayReturn := w.reserved(s) - w.stranded(s)
-	needed := w.used - min(w.used, mayReturn) + uint64(units)
+	needed := minus(w.used, mayReturn) + uint64(units)
 
+	// Settled usage is not to blame if only reservations keep the request out, or if the request would not fit even
+	// without that usage, because it exceeds the whole limit or what lost and inherited units leave of it.
 	fitsOnceSettled := needed <= w.max()
 	fitsWithoutSpending := needed-min(needed, settled) <= w.globalMax()
 	if fitsOnceSettled || !fitsWithoutSpending || settled == 0 {
@@ -83,7 +87,7 @@ func (w *window) settled() uint64 {
 	for i := range w.leases {
 		uncertain += w.leases[i].reserved
 	}
-	settled := w.used - min(w.used, uncertain+w.inherited)
+	settled := minus(w.used, uncertain+w.inherited)
 
 	if w.lost > 0 && w.served > 0 { // only the tally counts a report on a lease that was written off
 		return max(settled, uint64(w.served))

@@ -232,7 +232,7 @@ func (s *State) cover(c *counter, payer Digest) {
 		s.storeBook(other) // which deletes the finished ones
 	}
 	if former, ok := s.balances.books.Get(book{bookKey: formerKey}); ok {
-		s.regained(former, 0, 0) // which releases its credit
+		s.applyCredit(former) // no payments are entered there anymore, so this releases the credit
 	}
 }
 
@@ -322,6 +322,7 @@ func (s *State) regainLease(h holder, r *Report) {
 
 // settleAllowance applies a settlement to the reservations that a book lists as lost, and then to the open ones.
 func (s *State) settleAllowance(h holder, r Settle) {
+	// rest is left for the open reservations. It returns no units, because those must reverse payments first.
 	rest := r
 	rest.Back = 0
 
@@ -343,9 +344,10 @@ func (s *State) settleAllowance(h holder, r Settle) {
 		}
 	})
 
-	back := min(r.Back, r.Reserved-rest.Reserved+open) // the others have been refunded
+	settledInBook := r.Reserved - rest.Reserved
+	back := min(r.Back, settledInBook+open) // the others have been refunded
 	if booked {
-		s.regained(b, r.Reserved-rest.Reserved, back)
+		s.regained(b, settledInBook, back)
 	} else {
 		s.refillAllowance(r.Counter, r.Window, back)
 	}
@@ -354,7 +356,7 @@ func (s *State) settleAllowance(h holder, r Settle) {
 
 // returnToAllowance applies a Return.
 func (s *State) returnToAllowance(h holder, r Return) {
-	s.withCounter(r.Counter, r.Window, holderEntry{h, entry{served: -int64(r.N)}}, func(*counter) {})
+	s.withCounter(r.Counter, r.Window, holderEntry{h, entry{served: -int64(r.N)}}, tallyOnly)
 	s.unspend(r.Counter, r.Window, r.N)
 }
 
@@ -391,6 +393,9 @@ func (s *State) regained(b book, accounted, back uint64) {
 	})
 }
 
+// applyCredit spends or releases the credit that a book already has; see regained.
+func (s *State) applyCredit(b book) { s.regained(b, 0, 0) }
+
 // reverse spends a book's credit on reversing its payments, latest first, and returns the units that it has spent.
 func (s *State) reverse(b *book, a *account) (spent uint64) {
 	b.payments = slices.Clone(b.payments)
@@ -409,7 +414,7 @@ func (s *State) reverse(b *book, a *account) (spent uint64) {
 		spent += units
 		a.paid -= min(amount, a.paid)
 		s.balances.accounts.Set(*a)
-		s.withCounter(ID{p.rule, b.payer}, p.window, holderEntry{entry: entry{served: -int64(amount)}}, func(*counter) {})
+		s.withCounter(ID{p.rule, b.payer}, p.window, holderEntry{entry: entry{served: -int64(amount)}}, tallyOnly)
 
 		if p.units == 0 || p.requests == 0 {
 			b.payments = b.payments[:len(b.payments)-1]
@@ -426,7 +431,7 @@ func (s *State) spendCredit(payer Digest) {
 
 	a, _ := s.balances.accounts.Get(account{caller: payer})
 	if b, _ := s.balances.books.Get(book{bookKey: a.covers}); b.credit > 0 {
-		s.regained(b, 0, 0)
+		s.applyCredit(b)
 	}
 }
 
@@ -491,6 +496,7 @@ func (b *book) worth(units uint64) uint64 {
 
 // consumerBooks returns copies of a consumer's books, under every allowance that the product has ever had.
 func (s *State) consumerBooks(product, consumer string) (list []book) {
+	// The consumer's digest differs for each rule, so visit the first book of every rule to learn its product and seed.
 	for rule := uint64(0); rule < math.MaxUint64; {
 		next := uint64(math.MaxUint64)
 		s.balances.books.Ascend(book{bookKey: bookKey{ID: ID{Rule: rule}}}, func(b book) bool {

@@ -10,12 +10,12 @@ import (
 //
 //	balances  restored:u accounts:u { product:s consumer:s added:u paid:u lost:u unpaid:u alerted:u
 //	                                  holds:u { holder units:u [ refunded:u ] }
-//	                                  topUps:u { id:s amount:u(zigzag) at:u index:u } [ former:u key ] }
-//	          [ books:u { key last:u ends:u product:s seed:16 bytes singles:u payer:16 bytes credit:u
+//	                                  topUps:u { id:s amount:u(zigzag) at:u index:u } [ former:u bookKey ] }
+//	          [ books:u { bookKey last:u ends:u product:s seed:16 bytes countsRequests:u payer:16 bytes credit:u
 //	                      losses:u { holder window:u units:u reserved:u expected:u }
 //	                      payments:u { rule:u window:u requests:u units:u } } ]
 //	holder    node:s incarnation:u forgets:u
-//	key       rule:u caller:16 bytes first:u
+//	bookKey   rule:u caller:16 bytes first:u
 
 const maxConsumerBytes = 1024 // a sanity limit
 
@@ -105,7 +105,7 @@ func (r reader) book() book {
 		ends:           r.time("ends"),
 		product:        r.String("product", 1, maxOwnerBytes),
 		seed:           Seed(r.digest()),
-		countsRequests: r.flag("singles"),
+		countsRequests: r.flag("counts requests"),
 		payer:          r.digest(),
 		credit:         r.number("credit"),
 		losses: wire.List(r.Reader, "losses", maxCount, func() loss {
@@ -128,6 +128,21 @@ func (r reader) book() book {
 	}
 }
 
+// hold decodes a hold of at most maxUnits. A hold is never empty, so it must have reserved or refunded units.
+func (r reader) hold(v Version, maxUnits uint64) hold {
+	if v < VersionBudgets {
+		return hold{holder: r.holder(), units: r.Uint("reserved", 1, maxUnits)}
+	}
+
+	h := hold{holder: r.holder(), units: r.Uint("reserved", 0, maxUnits)}
+	minRefunded := uint64(0)
+	if h.units == 0 {
+		minRefunded = 1
+	}
+	h.refunded = r.Uint("refunded", minRefunded, maxAdded)
+	return h
+}
+
 func (r reader) account(v Version) account {
 	a := account{
 		product:  r.String("product", 1, maxOwnerBytes),
@@ -141,10 +156,7 @@ func (r reader) account(v Version) account {
 
 	free := a.free()
 	a.holds = wire.List(r.Reader, "holds", maxCount, func() hold {
-		h := hold{holder: r.holder(), units: r.Uint("reserved", bit(v < VersionBudgets), free)}
-		if v >= VersionBudgets {
-			h.refunded = r.Uint("refunded", bit(h.units == 0), maxAdded)
-		}
+		h := r.hold(v, free)
 		free -= h.units
 		return h
 	})

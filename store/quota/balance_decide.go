@@ -27,6 +27,8 @@ func (s *State) decidePaid(h holder, t *Take, taken []Taken) Decision {
 	}
 
 	s.spendCredit(payer)
+
+	// Decide without the item that doesn't pay. That gives one result fewer, so taken[1:] has room for them.
 	var d Decision
 	unused := balance
 	if n := s.leftToAllowance(t, allowance, payer); n > 0 {
@@ -156,7 +158,7 @@ func (s *State) settleBalance(h holder, r Settle) {
 		a.holds = slices.Delete(a.holds, i, i+1)
 	}
 
-	if r.Back > r.Reserved {
+	if r.Back > r.Reserved { // a refund of an earlier payment; see Settle.Back
 		refund := min(r.Back-r.Reserved, a.paid)
 		a.paid -= refund
 		a.unpaid -= min(r.Back-r.Reserved-refund, a.unpaid)

@@ -279,7 +279,7 @@ func (s *State) applyNew(h holder, batch *Batch) Result {
 		res.Signatures = append(res.Signatures, s.useSignature(c))
 	}
 	for _, r := range batch.Corrections {
-		s.withCounter(r.Counter, r.Window, holderEntry{h, r.entry()}, func(*counter) {})
+		s.withCounter(r.Counter, r.Window, holderEntry{h, r.entry()}, tallyOnly)
 	}
 	return res
 }
@@ -345,6 +345,9 @@ func (b *Batch) items() (n int) {
 	return n
 }
 
+// tallyOnly is passed to withCounter to change the tally, but not the count that enforces the limit.
+func tallyOnly(*counter) {}
+
 // withCounter calls the function do on the counter that id refers to, or on the overflow counter if the window belongs
 // to that one. For a per-caller counter, it makes the call only while the window is open. Either way, it adds
 // the entry to the window's tally.
@@ -360,7 +363,7 @@ func (s *State) withCounter(id ID, window int64, change holderEntry, do func(*co
 		if id.Caller == (Digest{}) {
 			s.applyEntry(r, r.total, id.Caller, window, change)
 			do(r.total)
-			s.alert(r.total)
+			s.usageChanged(r.total)
 		}
 	default:
 		s.spares.free()
@@ -372,7 +375,7 @@ func (s *State) withCounter(id ID, window int64, change holderEntry, do func(*co
 		changed := s.applyEntry(r, c, id.Caller, window, change)
 		if c != nil && c.running(s.now) {
 			do(c)
-			s.alert(c)
+			s.usageChanged(c)
 			changed = true
 		}
 		if changed {

@@ -155,7 +155,7 @@ func (c *counter) openBucket(s *State, shown uint64) {
 	value := limit.PlanValue("")
 	switch {
 	case c.isOverflow:
-		value = limit.sharedValue()
+		value = limit.overflowValue()
 	case len(limit.Plans) > 0 && shown > 0:
 		value = shown
 	case len(limit.Plans) > 0 && c.running(s.now):
@@ -200,7 +200,7 @@ func (p *part) judgeBucket(s *State, t *Take) {
 // takeFromBucket removes units, along with those of lost bulk leases. If the bucket is leased, they are removed when the
 // holder has returned it.
 func (c *counter) takeFromBucket(s *State, units uint64) {
-	units += c.spareLostBulk()
+	units += c.collectLostBulk()
 	if w := &c.window; len(w.leases) > 0 {
 		w.debt += min(units, MaxBurst)
 		c.drain(s)
@@ -298,7 +298,7 @@ func (c *counter) grantBucket(s *State, h holder, r Report) Grant {
 
 	w.leases[0].renew(s, bucketLeaseMillis)
 	debt := c.bucketDebt(s.now)
-	c.setBucketDebt(s, debt)
+	c.setBucketDebt(s, debt) // extends w.ends to cover the renewed lease
 	return Grant{
 		Units:       bucketUnits,
 		LeaseMillis: bucketLeaseMillis,

@@ -123,7 +123,7 @@ func (l *bulkLease) coversUntil(r *rule) int64 {
 
 // spare notes that a caller's window is over, so that no lost lease costs the caller twice.
 func (s *State) spare(r *rule, e callerEnd) {
-	if r.limit.IsBucket() { // see spareLostBulk
+	if r.limit.IsBucket() { // see collectLostBulk
 		return
 	}
 
@@ -265,7 +265,7 @@ func (s *State) ViewBulk(node string, incarnation uint64, item Item) (v BulkView
 		return v
 	}
 
-	var c counter
+	var c counter // a copy, which is changed below to match what the caller's next request would find
 	if b, ok := r.callers.busy.Get(busyCaller{caller: item.ID.Caller}); ok {
 		c = *b.counter
 	} else if rec, ok := r.callers.resting.Get(record{caller: item.ID.Caller}); ok {
@@ -325,8 +325,8 @@ func (s *State) applyBulk(h holder, rep *BulkReport, windows []int64) []int64 {
 
 	switch {
 	case !known || rep.Partial || rep.Lease == 0:
-	case rep.Want == 0:
-		if l == nil || l.lost {
+	case rep.Want == 0: // the holder returns the lease
+		if l == nil || l.lost { // take back the budget that loseBulk has recorded as lost
 			s.settleEnded(r, UnknownCaller, rep.Lease, holderEntry{h, entry{units: uint64(rep.Budget)}})
 		}
 		r.bulk = slices.DeleteFunc(r.bulk, func(l bulkLease) bool { return l.id == rep.Lease })
@@ -387,7 +387,7 @@ func (s *State) countUse(h holder, r *rule, l *bulkLease, use BulkUse) (reserved
 		c.drainExcess(s)
 	}
 
-	s.alert(c)
+	s.usageChanged(c)
 	s.storeCounter(c)
 	return reservedIn
 }
@@ -504,10 +504,11 @@ func (s *State) grantBulk(h holder, rep *BulkReport) BulkGrant {
 		return BulkGrant{}
 	}
 
-	var taken, lost uint64
+	// Add up what the leases on the current window cover per caller. Without a calendar, both ends are 0.
+	var granted, lost uint64
 	for i := range r.bulk {
 		if l := &r.bulk[i]; l.ends == r.ends {
-			taken += l.units
+			granted += l.units
 			if l.lost {
 				lost += l.units
 			}
@@ -515,12 +516,12 @@ func (s *State) grantBulk(h holder, rep *BulkReport) BulkGrant {
 	}
 
 	at := r.findBulk(rep.Lease)
-	if rep.Lease == 0 && taken < size.all && len(r.bulk) < maxBulkLeases {
+	if rep.Lease == 0 && granted < size.all && len(r.bulk) < maxBulkLeases {
 		members := uint64(max(s.members, 1))
 		fairShare := max((size.all-lost)/members, 1)
-		units := min(fairShare, size.all-taken, size.each)
+		units := min(fairShare, size.all-granted, size.each)
 		at = len(r.bulk)
-		taken = taken + units
+		granted += units
 		r.bulk = append(r.bulk, bulkLease{
 			lease: lease{holder: h, units: units, term: s.terms.latest},
 			id:    s.nextWindowID(),
@@ -529,7 +530,9 @@ func (s *State) grantBulk(h holder, rep *BulkReport) BulkGrant {
 		})
 		s.indexBulk(r)
 	}
-	if at < 0 || taken > size.all || r.bulk[at].lost || r.bulk[at].ends != r.ends {
+
+	// Renew the lease, which may be the one that was just added.
+	if at < 0 || granted > size.all || r.bulk[at].lost || r.bulk[at].ends != r.ends {
 		return BulkGrant{}
 	}
 
@@ -587,7 +590,7 @@ func (s *State) loseBulk(r *rule, l *bulkLease) {
 		l.expires = max(l.expires, s.now)
 	}
 
-	if !r.isRecorded() || l.id == 0 {
+	if !r.isRecorded() || l.id == 0 { // restoreBulk clears the ID of a lease that is already accounted for
 		return
 	}
 

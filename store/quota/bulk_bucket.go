@@ -38,9 +38,9 @@ func (c *counter) recallBucket(s *State) bool {
 	return false
 }
 
-// spareLostBulk returns the units that lost leases may have taken from the bucket, which the caller must now take. The
-// leases no longer cover the bucket afterward.
-func (c *counter) spareLostBulk() (units uint64) {
+// collectLostBulk returns the units that lost leases may have taken from the bucket, which takeFromBucket then removes.
+// The leases no longer cover the bucket afterward, so it pays for each only once.
+func (c *counter) collectLostBulk() (units uint64) {
 	for i := range c.rule.bulk {
 		if l := &c.rule.bulk[i]; l.lost && c.setsAside(l) {
 			units += l.units
@@ -61,10 +61,10 @@ func (c *counter) liftRecall(s *State) {
 	}
 }
 
-// viewBucket is the part of State.ViewBulk for a bucket, whose counter may not be running.
+// viewBucket is the part of State.ViewBulk for a bucket. The counter is ViewBulk's private copy, so it may be changed.
 func (c *counter) viewBucket(now int64, value uint64, v *BulkView) {
 	w := &c.window
-	if !c.running(now) {
+	if !c.running(now) { // a new or forgotten bucket is full
 		*w = window{limitValue: value}
 	}
 
@@ -82,6 +82,10 @@ func (s *State) countBucketUse(r *rule, l *bulkLease, use BulkUse) {
 		return
 	}
 
+	// The use itself is not charged in three cases:
+	//   - Its lease is lost, so the bucket pays for all of the lease's units instead.
+	//   - Its lease was dropped (l is nil), by which time the bucket had paid for it or refilled.
+	//   - The leader holds the bucket, and its next report would overwrite the debt.
 	if l != nil && !l.lost && len(c.window.leases) == 0 {
 		cost := c.pace().Refill(uint64(use.Units))
 		refilled := c.fullFor(s.now, use.takenAt(s.now))

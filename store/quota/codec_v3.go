@@ -19,17 +19,17 @@ import (
 //	                    flags:u(1 reserve, 2 recall, 4 singles, 8 provisional, 16 conditional)
 //	                    [ singles:u ] [ conditional:u ] }
 //	        charges:u { id n:u limit:u }
-//	        signatures:u  { domain:s 16 bytes at:u }
+//	        signatures:u  { api:s 16 bytes at:u }
 //	        [ corrections:u { id window:u served:u(zigzag) waits:u(zigzag) }          not written if both are empty
 //	          [ bulk reports ] ]                                                      not written if empty
-//	result  kind:u(2, 1 stale, 4 bulk grants, 8 bulk windows) now:u
+//	result  kind:u(2, 1 stale, 4 bulk grants, 8 bulk windows, 16 usage) now:u
 //	        decisions:u { decided:u admitted:u flags:u(1 superseded, 2 byCaller, 4 held, 8 awaitsRegions,
 //	                      16 unreachable, 32 insufficient) retryAfter:u
 //	                      taken:u { window:u endsIn:u max:u left:u } }
 //	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u(+4 with debt, +8 with added)
 //	                      [ debt:u ] [ added:u ] }
 //	        signatures:u    { result:u }
-//	        [ bulk grants [ bulk windows ] ]
+//	        [ bulk grants [ bulk windows ] ] [ used:u for each taken and grant ]
 //
 // Feature level 6 added the corrections and the common, next, recall and held flags. Feature level 7 added
 // singles, provisional, debts and the bulk lists (see bulk_codec.go), and level 8 conditional and the bulk windows.

@@ -85,8 +85,10 @@ type window struct {
 	ranOut            bool
 	// emptyRegions is the sorted list of regions that have reported having no units left.
 	emptyRegions []string
-	used         uint64 // can exceed the limit if the limit was lowered
-	lost         uint64 // the used units that holders did not report in time
+	// used counts the units charged, and can exceed the limit if that was lowered. A bucket has no count, and stores
+	// the time at which it is full again here, in ns.
+	used uint64
+	lost uint64 // the used units that holders did not report in time
 	// inherited is the part of used that was copied from the overflow counter; see counter.inherit.
 	inherited uint64
 	// debt counts the units that could not be charged for rejected requests because all remaining units were
@@ -334,7 +336,7 @@ func (c *counter) hasWindowID(s *State, windowID int64) bool {
 // keepsFirstID reports whether formerWindowID is the window's first ID, however often that has changed. The overflow
 // counter remembers only one former ID, because those in between may belong to its callers' own windows.
 func (c *counter) keepsFirstID(s *State) bool {
-	return c.isShared() || (s.version >= VersionBudgets && !c.isOverflow)
+	return c.spansRegions() || (s.version >= VersionBudgets && !c.isOverflow)
 }
 
 // giveBack returns n units to the given window. An exhausted window ignores them, because it would otherwise
@@ -391,7 +393,7 @@ func (c *counter) raise(s *State, limitValue uint64, adjust int64) {
 	}
 
 	c.drainExcess(s)
-	if w.max() > before && c.isShared() {
+	if w.max() > before && c.spansRegions() {
 		w.ranOut = false
 		c.refill(s)
 	}

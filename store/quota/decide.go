@@ -130,6 +130,7 @@ func (d *Decision) awaitRegions(s *State, parts []part) {
 		}
 	}
 
+	// If some counters depend on an unreachable region, mark only those, because they make the requests fail.
 	for i := range parts {
 		p := &parts[i]
 		w := &parts[i].c.window
@@ -364,7 +365,7 @@ func (p *part) reject(s *State, rejectedBy *part, admitted, n uint64, t *Take) i
 		}
 		return p.c.taken(s, p.units).EndsIn
 
-	case (p.c.rule.callers != nil) != byCaller:
+	case (p.c.rule.callers != nil) != byCaller: // per-caller and limit-wide counters don't pay for each other's rejections
 		if p.c.rule.limit.AdmittedOnly && p.fits == admitted && p.final { // an earlier retry would fail here
 			return p.c.window.ends - s.now
 		}
@@ -382,7 +383,7 @@ func (p *part) reject(s *State, rejectedBy *part, admitted, n uint64, t *Take) i
 		p.c.rejectCost(s, cost)
 		return p.c.window.ends - s.now
 
-	case p == rejectedBy:
+	case p == rejectedBy: // temporarily, since the cases above cover permanent rejections
 		return min(rejectedForNowMillis, p.c.window.ends-s.now)
 	case rejectedBy.c.isBucket(): // a bucket's rejection counts against no other limit
 	case rejectedBy.c.rule.limit.Wait > 0: // the request may be decided many times
@@ -455,7 +456,7 @@ func (p *part) commit(s *State) {
 	case p.opened:
 		s.closeWindow(p.c.rule, p.c, &p.before)
 	}
-	s.alert(p.c)
+	s.usageChanged(p.c)
 	if p.lacks {
 		s.alertRejection(p.c, p.units)
 	}
@@ -510,7 +511,7 @@ func (s *State) charge(ch Charge) {
 		c.chargeRejected(s, ch.N, 1)
 	}
 
-	s.alert(c)
+	s.usageChanged(c)
 	if r.callers != nil {
 		s.storeCounter(c)
 	}

@@ -214,7 +214,7 @@ func (c *counter) refund(s *State) {
 	switch {
 	case w.rejectedCost != 0:
 		c.reopen(s)
-	case c.isShared():
+	case c.spansRegions():
 		w.ranOut = false
 		c.refill(s)
 	default:

@@ -197,8 +197,8 @@ func (c *counter) lowestValue() uint64 {
 	return c.rule.limit.LowestMax()
 }
 
-// sharedValue returns the limit value of the overflow counter, which is the lowest of any plan.
-func (l *Limit) sharedValue() uint64 {
+// overflowValue returns the limit value of the overflow counter, which is the lowest of any plan.
+func (l *Limit) overflowValue() uint64 {
 	value := l.PlanValue("")
 	for _, p := range l.Plans {
 		value = min(value, l.PlanValue(p.Name))
@@ -242,19 +242,19 @@ func (s *State) readNext(r *rule, caller Digest, now int64) Reading {
 
 	switch c := s.viewNewcomer(r, caller, now); {
 	case c.isOverflow:
-		return s.readShared(c, now)
+		return s.readOverflow(c, now)
 	case c.running(now):
 		return c.read(s, now)
 	}
 	return reading
 }
 
-// readShared reads a copy of an overflow counter as if its value were the limit's only one.
-func (s *State) readShared(c counter, now int64) Reading {
+// readOverflow reads a copy of an overflow counter as if its value were the limit's only one.
+func (s *State) readOverflow(c counter, now int64) Reading {
 	flat := *c.rule
 	limit := &flat.limit
 	if limit.IsBucket() {
-		pace := limit.Pace(limit.sharedValue())
+		pace := limit.Pace(limit.overflowValue())
 		limit.Max = pace.Max
 		limit.Burst = uint32(pace.Burst)
 	} else {

@@ -184,7 +184,7 @@ func (s *State) changeCaller(r *rule, caller Digest, limitValue uint64) {
 	c.next = nil // the next window was leased under the former limit
 	c.window.revision = r.revision
 	c.raise(s, limitValue, c.window.adjust)
-	s.alert(c)
+	s.usageChanged(c)
 	s.storeCounter(c)
 }
 

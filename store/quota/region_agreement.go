@@ -74,7 +74,7 @@ func (r *rule) end(now int64) int64 {
 
 // undeploy marks the limit as no longer deployed.
 func (sh *sharing) undeploy(r *rule) {
-	sh.keepNow(r.ends)
+	sh.freezeUntil(r.ends)
 	sh.undeployed = true
 	sh.later = nil
 }
@@ -119,8 +119,8 @@ func (r *rule) mayHaveBegun(before, at int64) bool {
 	return begun <= at+min(clockMargin, (r.ends-begun)/8)
 }
 
-// keepNow ensures that changes to sh.later do not affect windows that end by the given time.
-func (sh *sharing) keepNow(end int64) {
+// freezeUntil ensures that changes to sh.later do not affect windows that end by the given time.
+func (sh *sharing) freezeUntil(end int64) {
 	if sh.until < end {
 		sh.current = sh.later
 		sh.until = end
@@ -128,13 +128,14 @@ func (sh *sharing) keepNow(end int64) {
 	}
 }
 
+// isCapped reports whether the share stays within t in later windows, which is also true if there is no share.
 func (sh *sharing) isCapped(t Terms) bool {
 	return len(sh.later) == 0 || slices.ContainsFunc(sh.later, t.equal)
 }
 
 // cap additionally restricts the share to t, starting with the next window.
 func (sh *sharing) cap(t Terms, end int64) {
-	sh.keepNow(end)
+	sh.freezeUntil(end)
 	sh.later = append(slices.Clone(sh.later), t)
 	if len(sh.later) > maxTerms {
 		sh.later = nil
@@ -270,6 +271,7 @@ func (r *rule) isAgreed() bool {
 	return len(r.sharing.later) == 1 && r.sharing.later[0].equal(r.limit.terms())
 }
 
+// agreeOn takes as many of the steps described at sharing as the other regions' statements allow.
 func (s *State) agreeOn(r *rule) {
 	allComply := true
 	until := int64(0)
@@ -282,6 +284,7 @@ func (s *State) agreeOn(r *rule) {
 		until = max(until, end)
 	}
 
+	// No region wants other terms, so stay within both the old and the new ones.
 	deployed := r.limit.terms()
 	end := r.end(s.now)
 	if !r.sharing.isCapped(deployed) {
@@ -295,11 +298,12 @@ func (s *State) agreeOn(r *rule) {
 		return
 	}
 
+	// All regions stay within the new terms, so drop the old ones.
 	r = s.rule(r.id)
 	if len(r.sharing.termsFor(end)) > 0 { // leave the current window unchanged
 		until = max(until, end)
 	}
-	r.sharing.keepNow(until)
+	r.sharing.freezeUntil(until)
 	r.sharing.later = []Terms{deployed}
 	s.nextStatement()
 }

@@ -12,22 +12,22 @@ import (
 // Region entries and state are encoded as follows from feature level 6 on. See codec.go for u and s, and
 // Target.Append for target.
 //
-//	entry      self:s linked:u { name:s } remove:s parts:u(1 heard, 2 ask, 4 answer, 8 stock, 16 reachable)
-//	           [ statement ] [ ask ] [ answer ] recall:u { target } settled:u { target asked:u }
+//	entry      self:s linked:u { name:s } remove:s parts:u(1 heard, 2 ask, 4 response, 8 stock, 16 reachable)
+//	           [ statement ] [ ask ] [ response ] recall:u { target } settled:u { target asked:u }
 //	           [ from:s taken:u empty:u { target } unsettled:u { target } ] [ reachable:u { name:s } ]
 //	statement  from:s epoch:u number:u heardEpoch:u heard:u taken:u lostAt:u
-//	           conditions:u { target terms:16 bytes flags:u(1 capped, 2 lost) until:u }
+//	           limits:u { target terms:16 bytes flags:u(1 capped, 2 lost) until:u }
 //	ask        from:s epoch:u number:u wants:u { target limit:u used:u last:u(0|1) }
-//	answer     from:s of:u epoch:u number:u refused:u(0|1) sum:u given:u { target units:u }
+//	response   from:s responderEpoch:u epoch:u number:u rejected:u(0|1) sum:u given:u { target units:u }
 //
-//	regions    self:s epoch:u lostAt:u said:u
-//	           peers:u { name:s removed:u statement epoch:u answer accepted:u unknown:u
-//	                     past:u { target at:u } [ unreachable:u(0|1) ] }              before the domains
-//	sharing    refuseAtEnd:u(0|1) regions:u { name:s weight:u } flags:u(1 gone, 2 unsure, 4 lost) number:u until:u
-//	           now:u { terms } later:u { terms }
+//	regions    self:s epoch:u lostAt:u statementNumber:u
+//	           peers:u { name:s removed:u statement epoch:u response accepted:u lostBeforeContact:u
+//	                     past:u { target at:u } [ unreachable:u(0|1) ] }              before the owners
+//	sharing    rejectAtEnd:u(0|1) regions:u { name:s weight:u } flags:u(1 undeployed, 2 unsure, 4 lost) number:u until:u
+//	           current:u { terms } later:u { terms }
 //	terms      max:u plans:u { name:s max:u } regions:u { name:s weight:u }
-//	shares     elsewhere:u moves:u { region:s units:u(zigzag) } had:u asked:u flags:u(1 open, 2 last, 4 empty)
-//	           [ empty:u { name:s } ]
+//	shares     elsewhere:u moves:u { region:s units:u(zigzag) } freeAfterTransfer:u askedAt:u
+//	           flags:u(1 pending, 2 ranOut, 4 empty) [ empty:u { name:s } ]
 //
 // If a rule has the shared flag, sharing precedes its counters, and shares follows each of its windows.
 // Feature level 7 added stock, reachable, unreachable and empty.
@@ -52,7 +52,7 @@ const (
 
 // Flags of a rule's sharing.
 const (
-	sharingGone = 1 << iota
+	sharingUndeployed = 1 << iota
 	sharingUnsure
 	sharingLost
 )
@@ -339,7 +339,7 @@ func (r reader) terms() []Terms {
 
 func (sh *sharing) append(b []byte, limit *Limit) []byte {
 	b = appendShares(wire.AppendUints(b, bit(limit.RejectAtEnd)), limit.Regions)
-	flags := flagIf(sh.undeployed, sharingGone) | flagIf(sh.unsure, sharingUnsure) | flagIf(sh.lost, sharingLost)
+	flags := flagIf(sh.undeployed, sharingUndeployed) | flagIf(sh.unsure, sharingUnsure) | flagIf(sh.lost, sharingLost)
 	b = wire.AppendUints(b, flags, sh.number, uint64(sh.until))
 	return appendTerms(appendTerms(b, sh.current), sh.later)
 }
@@ -347,9 +347,9 @@ func (sh *sharing) append(b []byte, limit *Limit) []byte {
 func (r reader) sharing(limit *Limit) *sharing {
 	limit.RejectAtEnd = r.flag("refuse at end")
 	limit.Regions = r.shares(1)
-	flags := r.Uint("flags", 0, sharingGone|sharingUnsure|sharingLost)
+	flags := r.Uint("flags", 0, sharingUndeployed|sharingUnsure|sharingLost)
 	return &sharing{
-		undeployed: flags&sharingGone != 0,
+		undeployed: flags&sharingUndeployed != 0,
 		unsure:     flags&sharingUnsure != 0,
 		lost:       flags&sharingLost != 0,
 		number:     r.number("number"),

@@ -62,7 +62,7 @@ func (s *State) setReachable(names []string) {
 // shortage returns what happens to requests that the counter has too few units for. It changes nothing.
 func (s *State) shortage(c *counter) shortage {
 	// The overflow counter gets no transfers, but it still depends on the regions agreeing on their shares.
-	if !c.isShared() {
+	if !c.spansRegions() {
 		awaitsShare := s.version >= VersionCaps && c.rule.sharing != nil && c.rule.awaitsShare(c.window.ends)
 		if !awaitsShare {
 			return rejectShort
@@ -85,6 +85,8 @@ func (s *State) shortage(c *counter) shortage {
 		return rejectShort
 	}
 
+	// Find out whether any source responds (reachable), responds and may still have units (unsettled), or doesn't
+	// respond although its units or its agreement are needed (unreachable).
 	var reachable, unsettled, unreachable bool
 	for _, name := range s.sources(c) {
 		switch p := s.regions.peers[name]; {
@@ -101,7 +103,7 @@ func (s *State) shortage(c *counter) shortage {
 	retryDue := unsettled && s.now >= w.askedAt+askAgainAfter
 	due := !w.ranOut || w.transferPending || retryDue
 	switch {
-	case reachable && due && !r.limit.RejectAtEnd && c.isShared():
+	case reachable && due && !r.limit.RejectAtEnd && c.spansRegions():
 		return askForUnits
 	case unreachable:
 		return failUnreachable

@@ -49,14 +49,14 @@ func (w *window) addMove(region string, units int64) {
 	w.moves = moves
 }
 
-// isShared reports whether the counter's units can move between regions.
-func (c *counter) isShared() bool { return c.rule.sharing != nil && !c.isOverflow }
+// spansRegions reports whether the counter's units can move between regions.
+func (c *counter) spansRegions() bool { return c.rule.sharing != nil && !c.isOverflow }
 
 // watchUnits requests more units before the window runs out. It does so when the free units fall to a quarter
 // of their number after the latest transfer response.
 func (s *State) watchUnits(c *counter) {
 	w := &c.window
-	if !c.isShared() || !c.running(s.now) || w.phase == Exhausted {
+	if !c.spansRegions() || !c.running(s.now) || w.phase == Exhausted {
 		return
 	}
 

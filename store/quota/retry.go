@@ -35,12 +35,13 @@ func (s *State) LacksUntil(item Item, units uint32) (until, now int64) {
 		return 0, s.now
 	}
 
+	// Give the copy the limit that the request would give the counter, as openFor does.
 	c := s.viewCounter(r, item.ID.Caller)
 	value, known := r.current(item.LimitValue)
 	switch {
 	case !c.running(s.now) || !known:
 		return 0, s.now
-	case r.total != nil && !c.isBucket(), c.isOverflow, r.limit.IsBudget():
+	case r.total != nil && !c.isBucket(), c.isOverflow, r.limit.IsBudget(): // the caller's plan doesn't matter
 	case c.isBucket():
 		if custom := c.override(); custom != nil {
 			value = custom.replace(&r.limit, value)

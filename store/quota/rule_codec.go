@@ -8,30 +8,35 @@ import (
 
 // From feature level 3 on, the state is encoded as follows. The omitted fields are the same as in feature level 1.
 //
-//	state    now:u … lastID:u serial:u forgets:u [ recorded:u regions ] domains:u { key:s rules:u rule* }
-//	         sessions:u { node:s incarnation:u forgets:u seq:u result }
-//	         signatures:u { domain:s on:u skew:u forgotten:u signatures:u { at:u 16 bytes } }
-//	rule     id:u endpoint:s reset:u unit:u zone:s by:s shadow:u flags:u(1 afterAuth, 2 fixed, 4 meter, 8 shared,
-//	         16 admittedOnly, 32 countsRequests) max:u
-//	         plans:u { name:s max:u } planClaim:s maxCallers:u alerts:s ends:u seed:16 bytes
-//	         counter                                            without by
-//	         callers:u { 16 bytes kind:u(0 resting|1 busy) … } shared:u(0|1) [ counter ]   with it
-//	resting  serial:u ends:u limit:u used:u refusedFrom:u phase:u alerted:u [ served:u(zigzag) ]
+//	state    now:u … lastID:u windowID:u forgets:u [ recorded:u regions ] owners:u { owner:s rules:u rule* }
+//	         sessions:u { node:s incarnation:u forgets:u [ heard:u silent:u ] seq:u result }
+//	         signatures:u { api:s on:u skew:u forgotten:u signatures:u { at:u 16 bytes } }
+//	rule     id:u endpoint:s reset:u unit:u zone:s by:s shadow:u flags:u max:u
+//	         plans:u { name:s max:u } planClaim:s maxCallers:u alerts:s ends:u
+//	         [ burst:u, and one burst:u per plan ]   with ruleBucket
+//	         [ except:u { api:s } ]                  with ruleExcept
+//	         [ lowBalance:u ]                        with rulePrepaid
+//	         seed:16 bytes
+//	         [ revisions ]                           with ruleRevisions; see rule.appendRevisions
+//	         [ statuses ]                            with ruleStatuses; see Statuses.append
+//	         [ wait:u ]                              with ruleWait
+//	         [ overrides ]                           with ruleOverrides; see Overrides.append
+//	         [ bulk leases ]                         with ruleBulk; see bulk_codec.go
+//	         [ sharing ]                             with ruleShared; see region_codec.go
+//	         counter if by is empty, or else callers
+//	callers  callers:u { 16 bytes kind:u(0 resting|1 busy) … [ revision:u, with ruleRevisions ] }
+//	         overflow:u(0 none, or 1 + overflowState) [ counter ]
+//	resting  windowID:u ends:u limit:u used:u rejectedCost:u phase:u alerted:u [ served:u(zigzag) ]
 //	busy     counter
 //	counter  window, and from feature level 6 on flags:u(1 next, 2 bulkRecalled, 4 bulkClosed, 8 writeOffs, 16 inherited)
-//	         [ window ] [ bulkRecalled:u ] [ writeOffs, from level 9 ] [ inherited:u, from level 9 ] tally
-//	window   serial:u was:u start:u ends:u limit:u adjust:u(zigzag) used:u lost:u debt:u refusedFrom:u
+//	         [ window ] [ bulkRecalled:u ] [ writeOffs ] [ inherited:u ] [ shares, with ruleShared ] tally
+//	window   windowID:u formerWindowID:u start:u ends:u limit:u adjust:u(zigzag) used:u lost:u debt:u rejectedCost:u
 //	         phase:u alerted:u drained:u
 //	         leases:u { node:s incarnation:u forgets:u units:u reserved:u length:u expires:u }
 //
-// Callers are sorted by digest. Feature level 6 added recorded, meter, shared, served, next and tally. See tally.append
-// for tallies and what follows the signatures, and region_codec.go for regions. If a rule's flags include 64, from
-// level 7, its seed is preceded by except:u { api:s }. If they include 128, the seed is followed by the bulk leases
-// (see bulk_codec.go). If they include 256, ends is followed by burst:u and by one burst:u per plan. Flag 512 marks a
-// balance, whose seed is directly preceded by lowBalance:u, and 1024 marks an allowance. With flag 2048, from level 8,
-// the seed is directly followed by the revisions (see rule.appendRevisions), and each caller ends with revision:u.
-// Three more flags of that level each add a field before the bulk leases: 4096 the statuses, 8192 wait:u, and 16384 the
-// overrides. From level 9, the overflow counter adds its overflowState to shared.
+// Callers are sorted by digest. Feature level 6 added recorded, regions and served, level 8 heard and silent, and level 9
+// writeOffs, inherited and overflowState. knownRuleFlags says which version added each of a rule's flags. See
+// usage_codec.go for tallies and what follows the signatures, and region_codec.go for regions and shares.
 
 // Flags of a rule.
 const (

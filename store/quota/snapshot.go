@@ -15,14 +15,14 @@ import (
 // The state's encoding is canonical, so equal states have equal bytes. See codec.go for u and s. In feature level 1:
 //
 //	state    now:u entries:u term:u leaseMillis:u longLeaseMillis:u minLease:u members:u lastID:u
-//	         domains:u  { key:s counters:u counter* }
+//	         owners:u   { owner:s counters:u counter* }
 //	         sessions:u { node:s incarnation:u seq:u result }
 //	counter  id:u endpoint:s reset:u max:u
 //	         start:u windowMax:u used:u lost:u debt:u phase:u drained:u
 //	         leases:u { node:s incarnation:u units:u length:u expires:u }
 //
-// Later versions are described at rule.append. A session has forgets:u before its seq from VersionCallers on, followed
-// by heard:u silent:u from VersionBudgets on.
+// An owner is an API or a product. Later versions are described in rule_codec.go. A session has forgets:u before its
+// seq from VersionCallers on, followed by heard:u silent:u from VersionBudgets on.
 
 const maxCount = math.MaxUint32 // a sanity limit on list lengths
 

@@ -10,10 +10,10 @@ import (
 // Served units are encoded as follows from feature level 6 on.
 //
 //	tally    first:u served:u(zigzag) holdings:u { node:s incarnation:u forgets:u units:u reserved:u(zigzag) }
-//	retired  rules:u { domain:s rule }                            rule as in rule.append
-//	ended    windows:u { rule:u 16 bytes serial:u ends:u closed:u look:u tally }
+//	retired  rules:u { owner:s rule }                             rule as in rule_codec.go
+//	ended    windows:u { rule:u 16 bytes windowID:u ends:u closed:u nextCheck:u tally }
 //
-// Both lists are sorted, and follow the signatures. From feature level 9, an ended window with serial 0 is a retired
+// Both lists are sorted, and follow the signatures. From feature level 9, an ended window with ID 0 is a retired
 // rule's grace period.
 
 func (t *tally) append(b []byte) []byte {

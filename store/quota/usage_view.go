@@ -98,39 +98,42 @@ func (s *State) unrecorded(r *rule, caller []byte, now int64, selects func(Limit
 		now = math.MaxInt64
 	}
 
-	skipped := int64(0) // most windows end at the same time, so the selects function is called once for that time
+	lastSkipped := int64(0) // most windows end at the same time, so the selects function is called once for that time
 	selected := func(ends int64) bool {
-		if ends != skipped && selects(r.limit.Name(), ends) {
+		if ends != lastSkipped && selects(r.limit.Name(), ends) {
 			return true
 		}
-		skipped = ends
+		lastSkipped = ends
 		return false
 	}
-	waits := func(c *counter) bool {
+	awaitsRecord := func(c *counter) bool {
 		return c != nil && c.window.ends <= now && c.window.hasUsage() && selected(c.window.ends)
 	}
 
 	if r.limit.By == ByKey { // any of the keys may be the caller's
 		caller = nil
 	}
+
+	// Look among the ended windows that are still in their counters.
 	var only Digest
 	switch {
 	case len(caller) > 0 && r.callers == nil:
 		return false
 	case len(caller) > 0:
 		only = DigestOf(r.seed, caller)
-		found = waits(r.peek(only))
+		found = awaitsRecord(r.peek(only))
 	case r.callers == nil:
-		found = waits(r.total)
-	case waits(r.callers.overflow):
+		found = awaitsRecord(r.total)
+	case awaitsRecord(r.callers.overflow):
 		return true
 	default:
 		r.callers.ends.Scan(func(e callerEnd) bool {
-			found = e.at <= now && selected(e.at) && waits(r.peek(e.caller))
+			found = e.at <= now && selected(e.at) && awaitsRecord(r.peek(e.caller))
 			return !found && e.at <= now
 		})
 	}
 
+	// Then look among those that have been closed.
 	s.ended.Ascend(&ended{rule: r.id, caller: only}, func(e *ended) bool {
 		otherCaller := len(caller) > 0 && e.caller != only
 		if found || e.rule != r.id || otherCaller {
