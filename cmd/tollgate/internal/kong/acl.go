@@ -45,14 +45,17 @@ func (c *consumer) inAny(groups []string) bool {
 }
 
 func (f *file) acl(p *plugin) effect {
-	allow, deny := p.config.texts("allow", "whitelist"), p.config.texts("deny", "blacklist")
+	allow := p.config.texts("allow", "whitelist")
+	deny := p.config.texts("deny", "blacklist")
 	if len(allow)+len(deny) == 0 || slices.ContainsFunc(deny, isPlaceholder) {
 		return effect{problem: "the groups of the acl plugin are not in the file: " + fillIn}
 	}
+
 	list := &accessList{}
 	if len(deny) == 0 && !slices.ContainsFunc(allow, isPlaceholder) {
 		list.allow = slices.Compact(slices.Sorted(slices.Values(allow)))
 	}
+
 	for _, c := range f.consumers {
 		if !c.inAny(deny) && (len(allow) == 0 || c.inAny(allow)) {
 			list.admitsSome = true
@@ -65,6 +68,7 @@ func (f *file) acl(p *plugin) effect {
 			list.deniedToken = cmp.Or(list.deniedToken, c.id)
 		}
 	}
+
 	return effect{acl: list, apply: func(*policy) {}} // see file.applyACL
 }
 
@@ -74,6 +78,7 @@ func (f *file) applyACL(r *route, pol *policy, p *plugin) {
 	if list == nil { // the plugin has closed the route
 		return
 	}
+
 	denied := ""
 	if pol.APIKey != nil {
 		denied = list.deniedKey
@@ -81,6 +86,7 @@ func (f *file) applyACL(r *route, pol *policy, p *plugin) {
 	if pol.JWT != nil {
 		denied = cmp.Or(denied, list.deniedToken)
 	}
+
 	obstacle := f.scopeObstacle(list, pol)
 	switch {
 	case pol.APIKey == nil && pol.JWT == nil:
@@ -90,7 +96,8 @@ func (f *file) applyACL(r *route, pol *policy, p *plugin) {
 		p.note(notes, "became the scope %s; a consumer that you add later needs a plan that grants it", pol.Scope)
 	case denied != "":
 		r.close("the acl plugin rejects some consumers, such as %s, and can't become a scope, because %s. "+
-			"Rewrite it as an allow list for API keys, or remove it from the Kong file and move the API to a product that has only the allowed consumers", denied, obstacle)
+			"Rewrite it as an allow list for API keys, or remove it from the Kong file and move the API to a product that "+
+			"has only the allowed consumers", denied, obstacle)
 	default:
 		p.note(different, "left out, because it admits every consumer in the file; consumers that you add later are admitted too")
 	}
@@ -115,6 +122,10 @@ func (f *file) findScope(groups []string) int {
 	return slices.IndexFunc(f.scopes, func(s aclScope) bool { return slices.Equal(s.groups, groups) })
 }
 
+func (f *file) hasScopeNamed(name string) bool {
+	return slices.ContainsFunc(f.scopes, func(s aclScope) bool { return s.name == name })
+}
+
 // plainName matches the generated names that are fit for a scope or a plan.
 var plainName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9._:+-]{0,59}$`)
 
@@ -123,11 +134,13 @@ func (f *file) scopeFor(groups []string) string {
 	if at := f.findScope(groups); at >= 0 {
 		return f.scopes[at].name
 	}
+
 	name := strings.Join(groups, "-or-")
 	// As the value of scopes, none would mean that there are no scopes.
-	for n := len(f.scopes) + 1; !plainName.MatchString(name) || name == "none" || slices.ContainsFunc(f.scopes, func(s aclScope) bool { return s.name == name }); n++ {
+	for n := len(f.scopes) + 1; !plainName.MatchString(name) || name == "none" || f.hasScopeNamed(name); n++ {
 		name = fmt.Sprintf("acl-%d", n)
 	}
+
 	f.scopes = append(f.scopes, aclScope{name, groups})
 	return name
 }
@@ -139,6 +152,7 @@ func (f *file) grantScopes() {
 	for _, c := range f.consumers {
 		taken[c.plan] = true
 	}
+
 	for _, c := range f.consumers {
 		var scopes []string
 		for _, s := range f.scopes {
@@ -152,18 +166,29 @@ func (f *file) grantScopes() {
 		if scopes == nil {
 			continue
 		}
+
 		at := slices.IndexFunc(f.grants, func(g grant) bool { return g.base == c.plan && slices.Equal(g.scopes, scopes) })
 		if at < 0 && len(f.plans)+len(f.grants) >= quota.MaxPlans {
-			c.note(lockedOut, "gets no scopes, because its acl groups would need more than %d plans. Give several consumers the same groups", quota.MaxPlans)
+			c.note(lockedOut, "gets no scopes, because its acl groups would need more than %d plans. "+
+				"Give several consumers the same groups", quota.MaxPlans)
 			continue
 		}
 		if at < 0 {
-			name := strings.TrimPrefix(c.plan+"+"+strings.Join(slices.Compact(slices.Sorted(slices.Values(c.acls))), "+"), "+")
-			for n := len(f.grants) + 1; !plainName.MatchString(name) || catalog.PlanFault(name) != "" || taken[name]; n++ {
-				name = fmt.Sprintf("acl-plan-%d", n)
-			}
-			at, taken[name], f.grants = len(f.grants), true, append(f.grants, grant{name, c.plan, scopes})
+			name := f.grantName(c, taken)
+			taken[name] = true
+			at = len(f.grants)
+			f.grants = append(f.grants, grant{name, c.plan, scopes})
 		}
 		c.plan = f.grants[at].name
 	}
+}
+
+// grantName returns an unused name for a consumer's grant, preferably one made of its plan and its acl groups.
+func (f *file) grantName(c *consumer, taken map[string]bool) string {
+	groups := slices.Compact(slices.Sorted(slices.Values(c.acls)))
+	name := strings.TrimPrefix(c.plan+"+"+strings.Join(groups, "+"), "+")
+	for n := len(f.grants) + 1; !plainName.MatchString(name) || catalog.PlanFault(name) != "" || taken[name]; n++ {
+		name = fmt.Sprintf("acl-plan-%d", n)
+	}
+	return name
 }

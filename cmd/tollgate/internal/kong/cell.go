@@ -60,10 +60,40 @@ func (l *layout) divide(s *site) {
 	matchers := collect(s.host, l.router.along(s.host, s.prefix+"/"), s.matchers)
 	s.methods = methodsOf(matchers)
 	s.requireSlash = l.needsSlash(s)
-	candidates := []pattern{{segments: []segment{anySegments}}, {}}
+	letters, candidates, programs := s.probeInputs(matchers)
+
+	if closed := l.failed[s.location]; closed != nil {
+		s.closeAll(candidates[0], closed)
+		return
+	}
+
+	sampled := l.sample(s, letters, candidates, programs)
+	if !sampled {
+		var subjects set
+		subjects.add(mapped(matchers, func(m *matcher) string { return m.route.subject })...)
+		s.closeAll(candidates[0], &closure{
+			subject: subjects.String(),
+			reason:  "these routes overlap in too many ways to check. Use .* only at the end of a regular expression",
+		})
+		return
+	}
+
+	s.cells = slices.DeleteFunc(s.cells, func(c *cell) bool { return c.probes == nil && c.text != "/**" })
+	for _, c := range s.cells {
+		for _, method := range s.methods {
+			outcomes := mapped(c.probes, func(p sample) outcome { return choose(p.hits, method) })
+			c.actions = append(c.actions, s.merge(c, outcomes))
+		}
+	}
+}
+
+// probeInputs returns the alphabet for a site's probes, the patterns that may become cells, beginning with the
+// catch-all, and the automata for Kong's paths and the children's prefixes.
+func (s *site) probeInputs(matchers []*matcher) (letters []letter, candidates []pattern, programs []*syntax.Prog) {
+	candidates = []pattern{{segments: []segment{anySegments}}, {}}
 	contested := slices.ContainsFunc(matchers, func(m *matcher) bool { return m.path.regex != nil })
-	var programs []*syntax.Prog
-	letters := slices.Clone(alphabet)
+	letters = slices.Clone(alphabet)
+
 	for _, m := range matchers {
 		if m.path.selective {
 			letters = slices.Concat(alphabet, encodedReserved)
@@ -71,6 +101,7 @@ func (l *layout) divide(s *site) {
 		programs = append(programs, m.path.program)
 		candidates = append(candidates, s.project(contested, m.path.patterns...)...)
 	}
+
 	for _, child := range s.children {
 		p := prefixPath(child.prefix + "/")
 		programs = append(programs, p.program)
@@ -78,23 +109,14 @@ func (l *layout) divide(s *site) {
 			candidates = append(candidates, s.project(false, p.patterns[1:]...)...)
 		}
 	}
-	closed := l.failed[s.location]
-	if closed == nil && l.sample(s, letters, candidates, programs) {
-		s.cells = slices.DeleteFunc(s.cells, func(c *cell) bool { return c.probes == nil && c.text != "/**" })
-		for _, c := range s.cells {
-			for _, method := range s.methods {
-				c.actions = append(c.actions, s.merge(c, mapped(c.probes, func(p sample) outcome { return choose(p.hits, method) })))
-			}
-		}
-		return
-	}
-	if closed == nil {
-		var subjects set
-		subjects.add(mapped(matchers, func(m *matcher) string { return m.route.subject })...)
-		closed = &closure{subject: subjects.String(), reason: "these routes overlap in too many ways to check. Use .* only at the end of a regular expression"}
-	}
-	s.methods, s.requireSlash = []string{otherMethod}, false
-	s.cells = []*cell{{pattern: candidates[0], text: candidates[0].String(), actions: []action{{closed: closed}}}}
+	return letters, candidates, programs
+}
+
+// closeAll replaces a site's cells with a closed catch-all.
+func (s *site) closeAll(catchAll pattern, closed *closure) {
+	s.methods = []string{otherMethod}
+	s.requireSlash = false
+	s.cells = []*cell{{pattern: catchAll, text: catchAll.String(), actions: []action{{closed: closed}}}}
 }
 
 func methodsOf(matchers []*matcher) []string {
@@ -111,16 +133,19 @@ func methodsOf(matchers []*matcher) []string {
 // needsSlash reports whether Kong treats a site's prefix differently with and without a trailing slash, which
 // the site's routes can't tell apart.
 func (l *layout) needsSlash(s *site) bool {
-	bare, slash := l.router.hits(s.host, cmp.Or(s.prefix, "/")), l.router.hits(s.host, s.prefix+"/")
+	bareHits := l.router.hits(s.host, cmp.Or(s.prefix, "/"))
+	slashHits := l.router.hits(s.host, s.prefix+"/")
 	return s.prefix != "" && slices.ContainsFunc(methodsOf(l.router.along(s.host, s.prefix+"/")), func(method string) bool {
-		a, b := choose(bare, method), choose(slash, method)
-		if a.served() && b.served() {
-			if a.route.policy.URI == "" {
-				a.upstream = strings.TrimSuffix(a.upstream, "/") + "/"
+		without := choose(bareHits, method)
+		with := choose(slashHits, method)
+		if without.served() && with.served() {
+			if without.route.policy.URI == "" {
+				without.upstream = strings.TrimSuffix(without.upstream, "/") + "/"
 			}
-			return !a.sameAs(b.hit)
+			return !without.sameAs(with.hit)
 		}
-		return a.served() || b.served() || (a.closed == nil) != (b.closed == nil) && a.closed != nil
+		onlyClosedWithout := without.closed != nil && with.closed == nil
+		return without.served() || with.served() || onlyClosedWithout
 	})
 }
 
@@ -130,12 +155,18 @@ func (l *layout) needsSlash(s *site) bool {
 func (s *site) project(contested bool, patterns ...pattern) (list []pattern) {
 	for _, p := range patterns {
 		p, ok := p.below(s.prefix)
-		if ok && p.open() {
-			list, p, ok = append(list, p), p.exact(), contested
+		if !ok {
+			continue
 		}
-		if ok {
-			list = append(list, p, p.twin())
+
+		if p.open() {
+			list = append(list, p)
+			if !contested {
+				continue
+			}
+			p = p.exact()
 		}
+		list = append(list, p, p.twin())
 	}
 	return list
 }
@@ -153,34 +184,42 @@ func (l *layout) sample(s *site, letters []letter, candidates []pattern, kong []
 		} else if _, err := native.Compile(text); err == nil && len(text) <= config.MaxPatternBytes {
 			known[text] = &cell{pattern: p, text: text, rivals: map[*cell]bool{}}
 			routes = append(routes, native.Route{Pattern: text, Index: len(s.cells)})
-			s.cells, programs = append(s.cells, known[text]), append(programs, p.program(s.prefix))
+			s.cells = append(s.cells, known[text])
+			programs = append(programs, p.program(s.prefix))
 		}
 	}
+
 	elsewhere := func(path string) bool { return l.serving(s.host, path) != s }
 	table, err := native.NewTable(routes)
 	probes, ok := explore(s.prefix, letters, kong, programs, elsewhere)
 	if err != nil || !ok {
 		return false
 	}
+
 	add := func(p probe) *cell {
 		if elsewhere(p.path) {
 			return nil
 		}
+
 		decoded, _ := url.PathUnescape(p.path[len(s.prefix):])
 		i, _ := table.Find("GET", cmp.Or(decoded, "/")) // the catch-all always matches
 		c := s.cells[i]
 		c.probes = append(c.probes, sample{p.path, l.router.hits(s.host, p.path)})
 		for _, other := range p.patterns {
-			c.rivals[s.cells[other]], c.rivals[cmp.Or(known[s.cells[other].twin().String()], c)] = true, true
+			rival := s.cells[other]
+			c.rivals[rival] = true
+			c.rivals[cmp.Or(known[rival.twin().String()], c)] = true
 		}
 		return c
 	}
+
 	if s.prefix != "" {
 		add(probe{path: s.prefix})
 	}
 	for _, p := range probes {
 		// One probe shows which route wins, but it takes several to see how a route derives the backend's path.
-		if c := add(p); !c.tail {
+		c := add(p)
+		if !c.tail {
 			for _, suffix := range []string{"/", "x", "/y", "/y/z/"} {
 				add(probe{path: strings.ReplaceAll(p.path+suffix, "//", "/")})
 			}
@@ -207,22 +246,32 @@ func (s *site) merge(c *cell, outcomes []outcome) action {
 			working.add(o.route.subject)
 		}
 	}
+
+	hasOtherPolicy := func(o outcome) bool { return o.route.policy.id != first.policy.id }
 	switch {
 	case unserved == len(outcomes):
 		return action{}
 	case closed != nil:
 		return action{closed: closed, excess: working.items}
-	case unserved == 0 && !slices.ContainsFunc(outcomes, func(o outcome) bool { return o.route.policy.id != first.policy.id }):
+	case unserved == 0 && !slices.ContainsFunc(outcomes, hasOtherPolicy):
 		if f, ok := s.forwarding(c, outcomes); ok {
 			return action{route: first, forwarding: f}
 		}
-		closed = &closure{first.subject, "no rewrite strips exactly what its path matches. Set strip_path to false, or simplify the path", false}
+		closed = &closure{
+			subject: first.subject,
+			reason:  "no rewrite strips exactly what its path matches. Set strip_path to false, or simplify the path",
+		}
 		if first.policy.URI != "" {
-			closed.reason = "no rewrite yields the path in its replace.uri. Insert only groups of its regular expression that capture whole segments"
+			closed.reason = "no rewrite yields the path in its replace.uri. " +
+				"Insert only groups of its regular expression that capture whole segments"
 		}
 	default:
-		closed = &closure{first.subject, "no native pattern matches exactly the paths that it wins in Kong. Simplify the regular expressions here", false}
+		closed = &closure{
+			subject: first.subject,
+			reason:  "no native pattern matches exactly the paths that it wins in Kong. Simplify the regular expressions here",
+		}
 	}
+
 	if c.tail {
 		return action{closed: tailClosure(first.subject)}
 	}
@@ -230,7 +279,12 @@ func (s *site) merge(c *cell, outcomes []outcome) action {
 }
 
 func tailClosure(subject string) *closure {
-	return &closure{subject, "Kong also matches a path mid-segment, as /orders matches /orders-old; such requests get HTTP 503 rather than reaching another route", true}
+	return &closure{
+		subject: subject,
+		reason: "Kong also matches a path mid-segment, as /orders matches /orders-old; " +
+			"such requests get HTTP 503 rather than reaching another route",
+		fringe: true,
+	}
 }
 
 // forwarding finds a way to give every probe the backend path that Kong would.
@@ -242,6 +296,7 @@ func (s *site) forwarding(c *cell, outcomes []outcome) (forwarding, bool) {
 	if first.route.policy.URI != "" {
 		return s.replacing(c, outcomes)
 	}
+
 	fits := func(derive func(rest string) string) bool {
 		for i, o := range outcomes {
 			if cmp.Or(derive(c.probes[i].path[len(s.prefix):]), "/") != o.upstream {
@@ -250,6 +305,7 @@ func (s *site) forwarding(c *cell, outcomes []outcome) (forwarding, bool) {
 		}
 		return true
 	}
+
 	// Appending is only right if Kong strips nothing below the prefix, whatever a few probes suggest.
 	if !slices.ContainsFunc(outcomes, func(o outcome) bool { return o.route.strip && o.matched > len(s.prefix)+1 }) {
 		base := strings.TrimSuffix(strings.TrimSuffix(first.upstream, c.probes[0].path[len(s.prefix):]), "/")
@@ -257,6 +313,7 @@ func (s *site) forwarding(c *cell, outcomes []outcome) (forwarding, bool) {
 			return forwarding{base: base}, true
 		}
 	}
+
 	base := strings.TrimSuffix(normalize(first.route.service.path), "/")
 	to := strings.ReplaceAll(escapePath(base), "%", "%%")
 	// Each rewrite matches any path, because one that didn't match would be forwarded without the base.
@@ -266,6 +323,7 @@ func (s *site) forwarding(c *cell, outcomes []outcome) (forwarding, bool) {
 		}
 		return forwarding{from: ".*?(/?)", to: to + "%1"}, true
 	}
+
 	for n := 1; n <= len(c.segments); n++ {
 		if fits(func(rest string) string { return base + dropSegments(rest, n) }) {
 			if base == "" {
@@ -274,6 +332,7 @@ func (s *site) forwarding(c *cell, outcomes []outcome) (forwarding, bool) {
 			return forwarding{from: strings.Repeat("/*[^/]*", n) + "(.*)", to: to + "%1"}, true
 		}
 	}
+
 	constant := len(c.segments) == 0 && fits(func(string) string { return first.upstream })
 	return forwarding{from: ".*", to: strings.ReplaceAll(escapePath(first.upstream), "%", "%%")}, constant
 }

@@ -21,7 +21,8 @@ import (
 // parse reads a generated file as a node would.
 func parse(text []byte) (*config.API, error) {
 	opts := node.ParseOptions()
-	opts.Advise, opts.Endpoints = false, nil
+	opts.Advise = false
+	opts.Endpoints = nil
 	doc, err := formats.Parse(text, opts)
 	if err != nil {
 		return nil, err
@@ -40,18 +41,21 @@ func (p *policy) guard() guard {
 	return guard{p.APIKey != nil, p.JWT != nil, p.HTTPSOnly, p.AllowIPs != nil, p.DenyIPs != nil, p.Scope}
 }
 
-func guardOf(d *config.API, e *config.Endpoint) guard {
-	g := guard{key: d.Plugins.APIKey != nil, token: d.Plugins.JWT != nil, https: d.HTTPSOnly}
+func guardOf(api *config.API, e *config.Endpoint) guard {
+	g := guard{key: api.Plugins.APIKey != nil, token: api.Plugins.JWT != nil, https: api.HTTPSOnly}
 	if e.Access != nil {
 		required := len(e.Access.Ways) > 0 && !e.Access.Optional
 		g.key = required && !slices.ContainsFunc(e.Access.Ways, func(w config.Way) bool { return !w.Needs.Has(config.WithKey) })
-		g.token = required && !slices.ContainsFunc(e.Access.Ways, func(w config.Way) bool { return !w.Needs.Has(config.WithToken) })
+		g.token = required && !slices.ContainsFunc(e.Access.Ways, func(w config.Way) bool {
+			return !w.Needs.Has(config.WithToken)
+		})
 		if required && len(e.Access.Ways) == 1 { // any other rule might have an alternative without the scope
 			g.scope = strings.Join(e.Access.Ways[0].Scopes, " ")
 		}
 	}
-	if acl := d.Plugins.IPACL; acl != nil {
-		g.allow, g.deny = acl.Allow, !acl.Allow
+	if acl := api.Plugins.IPACL; acl != nil {
+		g.allow = acl.Allow
+		g.deny = !acl.Allow
 	}
 	return g
 }
@@ -68,23 +72,33 @@ type gateway struct {
 func newGateway(apis []*config.API) (*gateway, error) {
 	g := &gateway{guards: map[[2]string]guard{}}
 	var deployments []proxy.Deployment
-	for _, d := range apis {
-		backends := []*config.HTTPProxy{d.Plugins.HTTPProxy}
-		for i := range d.Endpoints {
-			e := &d.Endpoints[i]
-			g.guards[[2]string{d.Key, e.ID()}] = guardOf(d, e)
-			e.Access, e.Plugins.UsageQuota, backends = nil, nil, append(backends, e.Plugins.HTTPProxy)
+	for _, api := range apis {
+		backends := []*config.HTTPProxy{api.Plugins.HTTPProxy}
+		for i := range api.Endpoints {
+			e := &api.Endpoints[i]
+			g.guards[[2]string{api.Key, e.ID()}] = guardOf(api, e)
+			e.Access = nil
+			e.Plugins.UsageQuota = nil
+			backends = append(backends, e.Plugins.HTTPProxy)
 		}
 		for _, b := range backends {
 			if b != nil {
 				b.HealthCheck = nil
 			}
 		}
-		d.HTTPSOnly, d.Plugins = false, config.APIPlugins{HTTPProxy: d.Plugins.HTTPProxy, URIRewrite: d.Plugins.URIRewrite}
-		deployments = append(deployments, proxy.Deployment{API: d})
+
+		api.HTTPSOnly = false
+		api.Plugins = config.APIPlugins{HTTPProxy: api.Plugins.HTTPProxy, URIRewrite: api.Plugins.URIRewrite}
+		deployments = append(deployments, proxy.Deployment{API: api})
 	}
+
 	var err error
-	if g.proxy, err = proxy.New(proxy.Config{Quota: struct{ proxy.Quota }{}, MetricsEndpoints: 1, Logger: slog.New(slog.DiscardHandler)}); err != nil {
+	g.proxy, err = proxy.New(proxy.Config{
+		Quota:            struct{ proxy.Quota }{},
+		MetricsEndpoints: 1,
+		Logger:           slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
 		return nil, err
 	}
 	return g, g.proxy.Publish(deployments)
@@ -96,7 +110,11 @@ func (g *gateway) close() { _ = g.proxy.Shutdown(context.Background()) }
 func (g *gateway) disagrees(host, method, path string, want outcome) string {
 	// A wildcard or anyHost needs a name that no route has.
 	name := strings.Replace(cmp.Or(host, "*.invalid"), "*", "unnamed-host", 1)
-	got := g.proxy.Explain(proxy.ExplainRequest{Method: method, URL: escapePath(path), Headers: map[string]string{"Host": name}})
+	got := g.proxy.Explain(proxy.ExplainRequest{
+		Method:  method,
+		URL:     escapePath(path),
+		Headers: map[string]string{"Host": name},
+	})
 	if r := got.Response; r != nil {
 		if r.Status == http.StatusServiceUnavailable || r.ResultCode == 40000 {
 			return ""
@@ -105,12 +123,14 @@ func (g *gateway) disagrees(host, method, path string, want outcome) string {
 			return ""
 		}
 	}
+
 	switch {
 	case got.Endpoint == nil || got.Endpoint.Closed:
 		return "would not be served"
 	case !want.served():
 		return "would be served"
 	}
+
 	pol := want.route.policy
 	id := config.Endpoint{Method: got.Endpoint.Method, Pattern: got.Endpoint.Pattern}
 	switch {
@@ -123,9 +143,13 @@ func (g *gateway) disagrees(host, method, path string, want outcome) string {
 	case got.Request == nil:
 		return "would not be forwarded"
 	}
+
 	b := want.route.service.backend
-	if slices.ContainsFunc(append(b.Targets, target{URL: b.URL}), func(t target) bool { return strings.EqualFold(t.URL, originOf(got.Request.URL)) }) &&
-		normalize(got.Request.URL[len(originOf(got.Request.URL)):]) == want.upstream {
+	gotOrigin := originOf(got.Request.URL)
+	rightBackend := slices.ContainsFunc(append(b.Targets, target{URL: b.URL}), func(t target) bool {
+		return strings.EqualFold(t.URL, gotOrigin)
+	})
+	if rightBackend && normalize(got.Request.URL[len(gotOrigin):]) == want.upstream {
 		return ""
 	}
 	return "would be forwarded to " + got.Request.URL
@@ -146,13 +170,17 @@ func (l *layout) check(apis []*config.API) (failed map[location]*closure, err er
 	if err != nil {
 		return nil, fmt.Errorf("can't be checked after conversion: %w", err)
 	}
+
 	failed = map[location]*closure{}
 	for _, s := range l.ordered {
 		for _, c := range s.cells {
 			for _, p := range c.probes {
 				for _, method := range s.methods {
-					if how := g.disagrees(s.host, method, p.path, choose(p.hits, method)); how != "" && failed[s.location] == nil {
-						failed[s.location] = &closure{reason: fmt.Sprintf("the converted routes don't behave like Kong's: %s %s %s. Write this API by hand", method, p.path, how)}
+					how := g.disagrees(s.host, method, p.path, choose(p.hits, method))
+					if how != "" && failed[s.location] == nil {
+						reason := fmt.Sprintf("the converted routes don't behave like Kong's: %s %s %s. Write this API by hand",
+							method, p.path, how)
+						failed[s.location] = &closure{reason: reason}
 					}
 				}
 			}

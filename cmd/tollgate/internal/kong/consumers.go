@@ -69,26 +69,32 @@ func plainID(name string) string {
 
 // readConsumers reads consumers, their credentials and their groups.
 func (f *file) readConsumers() {
-	list, ids := f.root.objects("consumers", "consumer", consumerSchema), map[string]*object{}
+	list := f.root.objects("consumers", "consumer", consumerSchema)
+	ids := map[string]*object{}
 	for _, o := range slices.Backward(list) { // a backend must never mistake another consumer for one of these
 		ids[o.text("username")] = o
 	}
+
 	for i, o := range list {
 		name := cmp.Or(o.text("username"), o.text("custom_id"))
 		c := &consumer{object: o, id: plainID(name), expiries: map[string]string{}}
-		for n := i + 1; catalog.ConsumerFault(c.id) != "" || cmp.Or(ids[c.id], o) != o; n++ {
+		taken := func(id string) bool { return ids[id] != nil && ids[id] != o }
+		for n := i + 1; catalog.ConsumerFault(c.id) != "" || taken(c.id); n++ {
 			c.id = fmt.Sprintf("%.200s-%d", cmp.Or(strings.Trim(plainID(name), "."), "customer"), n)
 		}
 		ids[c.id] = o
+
 		if c.id != name {
 			o.note(notes, "has the ID %s", c.id)
 		}
 		if fields := o.review(); fields != "" {
 			c.suspend("%s is not converted and may restrict access. %s", fields, removeIt)
 		}
+
 		f.consumers = append(f.consumers, c)
 		f.consumerIndex.add(o, c)
 	}
+
 	seen := map[string]bool{}
 	f.readCredentials("keyauth_credentials", keySchema, func(c *consumer, o *object) { c.addKey(o, seen) })
 	f.readCredentials("jwt_secrets", jwtSecretSchema, func(c *consumer, o *object) { c.tokens = append(c.tokens, o) })
@@ -108,6 +114,7 @@ func (f *file) readCredentials(list string, s schema, add func(*consumer, *objec
 			c.note(lockedOut, "an entry of %s is left out, because its %s is not converted. %s", list, fields, removeIt)
 		}
 	}
+
 	for _, c := range f.consumers {
 		for _, o := range c.objects(list, "credential", s) {
 			read(c, o)
@@ -132,6 +139,7 @@ func (f *file) readGroups() {
 			}
 		}
 	}
+
 	for _, o := range f.root.objects("consumer_groups", "consumer group", groupSchema) {
 		g := &group{object: o}
 		f.groups = append(f.groups, g)
@@ -140,11 +148,13 @@ func (f *file) readGroups() {
 			join(f.consumerIndex.require(o, "consumers", member), []*group{g})
 		}
 	}
+
 	for _, c := range f.consumers {
 		for _, name := range c.list("groups") {
 			join([]*consumer{c}, f.groupIndex.require(c.object, "groups", name))
 		}
 	}
+
 	for _, o := range f.root.objects("consumer_group_consumers", "membership", nil) {
 		join(refer(o, "consumer", f.consumerIndex, nil), refer(o, "consumer_group", f.groupIndex, nil))
 	}
@@ -154,6 +164,7 @@ func (f *file) readGroups() {
 func (c *consumer) addKey(credential *object, seen map[string]bool) {
 	key := credential.text("key")
 	c.keyed = true
+
 	switch sum := consumercsv.SHA256(key); {
 	case key == "" || isPlaceholder(key):
 		c.note(lockedOut, "an API key is not in the file; add it with `tollgate keys add --key-file`")
@@ -167,7 +178,8 @@ func (c *consumer) addKey(credential *object, seen map[string]bool) {
 		if consumercsv.KeyFault(key, false) != "" {
 			c.note(notes, "an API key has fewer than %d characters and is easy to guess", consumercsv.MinKeyChars)
 		}
-		seen[sum], c.keys = true, append(c.keys, sum)
+		seen[sum] = true
+		c.keys = append(c.keys, sum)
 		if credential.number("ttl") > 0 {
 			c.expiries[sum] = c.expiry(credential)
 		}
@@ -180,13 +192,15 @@ const maxTTL = 100_000_000
 // expiry converts a credential's ttl. Without a database, Kong reads it as a Unix time, which is also what `kong config
 // db_export` writes. In the Admin API, and therefore in decK, it is a number of seconds, counted from the key's creation.
 func (c *consumer) expiry(credential *object) string {
-	at, created := credential.number("ttl"), credential.number("created_at")
+	at := credential.number("ttl")
+	created := credential.number("created_at")
 	switch {
 	case at > maxTTL:
 	case created > 0:
 		at += created
 	default:
-		c.note(different, "the ttl of an API key counts from the import of %s, because the file doesn't say when it began", CustomersFile)
+		c.note(different, "the ttl of an API key counts from the import of %s, because the file doesn't say when it began",
+			CustomersFile)
 		return seconds(at)
 	}
 	return min(catalog.Expiry(at), catalog.MaxExpiry).String()
@@ -196,7 +210,15 @@ func (c *consumer) expiry(credential *object) string {
 func (f *file) customers() []byte {
 	var rows []api.ConsumerRow
 	for _, c := range f.consumers {
-		row := api.ConsumerRow{ID: c.id, Name: new(fmt.Sprintf("%.*s", config.MaxNameRunes, printable(c.text("username")))), Plan: &c.plan, Labels: map[string]string{}, SHA256: c.keys, ExpiresByKey: c.expiries, Suspended: &c.suspended}
+		row := api.ConsumerRow{
+			ID:           c.id,
+			Name:         new(fmt.Sprintf("%.*s", config.MaxNameRunes, printable(c.text("username")))),
+			Plan:         &c.plan,
+			Labels:       map[string]string{},
+			SHA256:       c.keys,
+			ExpiresByKey: c.expiries,
+			Suspended:    &c.suspended,
+		}
 		for name, value := range map[string]string{"custom-id": c.text("custom_id"), "groups": strings.Join(c.acls, " ")} {
 			if value != "" && config.LabelValueFault(value) == "" {
 				row.Labels[name] = value
@@ -204,6 +226,7 @@ func (f *file) customers() []byte {
 		}
 		rows = append(rows, row)
 	}
+
 	var text bytes.Buffer
 	_ = consumercsv.Write(&text, rows, true) // writing to a buffer cannot fail
 	return text.Bytes()

@@ -70,10 +70,12 @@ func Convert(text []byte, opts Options) (*Result, error) {
 		}
 		return named
 	})
+
 	f, err := read(string(text), &opts)
 	if err != nil {
 		return nil, withOddSpace(err, text)
 	}
+
 	f.readPlans()
 	router := f.newRouter()
 	for _, r := range f.routes {
@@ -83,26 +85,37 @@ func Convert(text []byte, opts Options) (*Result, error) {
 	if len(f.errors) > 0 {
 		return nil, withOddSpace(fmt.Errorf("has invalid values:\n  %s", strings.Join(mapped(f.errors, printable), "\n  ")), text)
 	}
-	hosts, failed := f.hosts(router), map[location]*closure{}
+
+	return f.generate(router)
+}
+
+// generate performs steps 2 to 4, and repeats them until the files pass the check.
+func (f *file) generate(router *router) (*Result, error) {
+	hosts := f.hosts(router)
+	failed := map[location]*closure{}
 	for range maxAttempts {
 		l, err := newLayout(router, hosts, failed)
 		if err != nil {
 			return nil, err
 		}
-		rep, result := newReport(), &Result{Routes: len(f.routes)}
-		documents := l.documents(opts.Product, rep)
+
+		rep := newReport()
+		result := &Result{Routes: len(f.routes)}
+		documents := l.documents(f.opts.Product, rep)
 		var apis []*config.API
 		for _, d := range documents {
 			text := nativeFile{APIs: map[string]*nativeAPI{d.name: d.api}}.text()
 			if api, err := parse(text); err != nil {
 				d.blame(err, failed)
 			} else {
-				apis, result.Files = append(apis, api), append(result.Files, File{d.name + ".yaml", text})
+				apis = append(apis, api)
+				result.Files = append(result.Files, File{d.name + ".yaml", text})
 			}
 		}
 		if len(apis) < len(documents) {
 			continue
 		}
+
 		more, err := l.check(apis)
 		if err != nil {
 			return nil, err
@@ -112,8 +125,10 @@ func Convert(text []byte, opts Options) (*Result, error) {
 			return result, f.finish(result, documents, rep)
 		}
 	}
+
 	for at, c := range failed {
-		return nil, fmt.Errorf("can't be converted safely, because %s can't be closed: %s", printable(at.String()), printable(c.reason))
+		return nil, fmt.Errorf("can't be converted safely, because %s can't be closed: %s",
+			printable(at.String()), printable(c.reason))
 	}
 	return nil, errors.New("can't be converted safely")
 }
@@ -141,6 +156,7 @@ func (d *document) blame(err error, failed map[location]*closure) {
 			found = true
 			continue
 		}
+
 		alone := &site{methods: []string{otherMethod}, cells: []*cell{{text: "/**", actions: []action{{route: r}}}}}
 		api := alone.document(newReport()).api
 		api.URLs = []string{"/"}
@@ -149,9 +165,14 @@ func (d *document) blame(err error, failed map[location]*closure) {
 			found = true
 		}
 	}
+	if found {
+		return
+	}
+
 	for _, s := range d.sites {
-		if !found {
-			failed[s.location] = &closure{subject: d.subject, reason: fmt.Sprintf("Tollgate rejects the converted API (%s). Write it by hand", firstProblem(err))}
+		failed[s.location] = &closure{
+			subject: d.subject,
+			reason:  fmt.Sprintf("Tollgate rejects the converted API (%s). Write it by hand", firstProblem(err)),
 		}
 	}
 }
@@ -173,24 +194,60 @@ func (f *file) finish(result *Result, documents []*document, rep *report) error 
 			written.add(d.name + ".yaml")
 		}
 	}
-	if made := f.product(keyed, rep); keyed != nil && (f.consumers != nil || made.Limits != nil) {
-		text := nativeFile{Products: map[string]*product{f.opts.Product: made}}.text()
-		if _, err := parse(text); err != nil {
-			return fmt.Errorf("yields a product that Tollgate rejects: %s", printable(firstProblem(err)))
-		}
-		result.Files = append(result.Files, File{f.opts.Product + ".yaml", text})
-		if f.consumers != nil {
-			result.Files, result.Consumers = append(result.Files, File{CustomersFile, f.customers()}), len(f.consumers)
-		}
-	} else if f.consumers != nil {
-		rep.add(notes, "", "the consumers are left out, because no converted route takes an API key")
+
+	if err := f.addProduct(result, keyed, rep); err != nil {
+		return err
 	}
+	f.reportUnserved(served, rep)
+
+	rep.add(different, "", "paths are forwarded without being normalized, "+
+		"so one with .. or //, or a route's path in another letter case, may get HTTP 400 or 404")
+	if result.APIs > 0 {
+		rep.add(different, "", "Tollgate's own errors are RFC 9457 problem documents rather than {\"message\": …}, "+
+			"and TRACE and CONNECT are not supported")
+		rep.add(notes, "", "%d of %s converted, in %s", len(served), cli.Plural(len(f.routes), "route"), written.String())
+	}
+
+	f.report.merge(rep)
+	result.Served = len(served)
+	result.Report = f.report.String()
+	result.Closed = len(f.report.entries[closedURLs])+len(f.report.entries[lockedOut]) > 0
+	return nil
+}
+
+// addProduct adds the files for the product and its consumers, given the APIs that take an API key.
+func (f *file) addProduct(result *Result, keyed []*document, rep *report) error {
+	converted := f.product(keyed, rep)
+	needed := keyed != nil && (f.consumers != nil || converted.Limits != nil)
+	if !needed {
+		if f.consumers != nil {
+			rep.add(notes, "", "the consumers are left out, because no converted route takes an API key")
+		}
+		return nil
+	}
+
+	text := nativeFile{Products: map[string]*product{f.opts.Product: converted}}.text()
+	if _, err := parse(text); err != nil {
+		return fmt.Errorf("yields a product that Tollgate rejects: %s", printable(firstProblem(err)))
+	}
+	result.Files = append(result.Files, File{f.opts.Product + ".yaml", text})
+
+	if f.consumers != nil {
+		result.Files = append(result.Files, File{CustomersFile, f.customers()})
+		result.Consumers = len(f.consumers)
+	}
+	return nil
+}
+
+// reportUnserved reports the routes that serve no request, unless a closed URL already mentions them.
+func (f *file) reportUnserved(served map[*route]bool, rep *report) {
 	blamed := map[string]bool{}
 	for _, e := range rep.entries[closedURLs] {
 		for _, subject := range slices.Concat(e.subjects.items, e.excess.items) {
 			blamed[subject] = true
 		}
 	}
+
 	for _, r := range f.routes {
 		switch {
 		case served[r] || blamed[r.subject]:
@@ -200,13 +257,4 @@ func (f *file) finish(result *Result, documents []*document, rep *report) error 
 			rep.add(notes, r.subject, "serves no request, because other routes take precedence, are identical or are closed")
 		}
 	}
-	rep.add(different, "", "paths are forwarded without being normalized, so one with .. or //, or a route's path in another letter case, may get HTTP 400 or 404")
-	if result.APIs > 0 {
-		rep.add(different, "", "Tollgate's own errors are RFC 9457 problem documents rather than {\"message\": …}, and TRACE and CONNECT are not supported")
-		rep.add(notes, "", "%d of %s converted, in %s", len(served), cli.Plural(len(f.routes), "route"), written.String())
-	}
-	f.report.merge(rep)
-	result.Served, result.Report = len(served), f.report.String()
-	result.Closed = len(f.report.entries[closedURLs])+len(f.report.entries[lockedOut]) > 0
-	return nil
 }

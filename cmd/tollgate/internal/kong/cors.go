@@ -17,32 +17,48 @@ const noOrigin = "https://no-origin.invalid"
 var safelistedMethods = []string{"GET", "HEAD", "POST"}
 
 // commonHeaders stands in for all request headers where Tollgate needs a list.
-var commonHeaders = []string{"Accept", "Accept-Language", "Authorization", "Content-Language", "Content-Type", "X-Requested-With"}
+var commonHeaders = []string{
+	"Accept", "Accept-Language", "Authorization", "Content-Language", "Content-Type", "X-Requested-With",
+}
+
+// credentialFields maps each authentication plugin to the field that lists its headers.
+var credentialFields = map[string]string{"key-auth": "key_names", "jwt": "header_names"}
 
 func (f *file) cors(p *plugin) effect {
 	c := p.config
-	made := &corsSettings{Origins: f.origins(p), Credentials: c.flag("credentials"), Headers: headerNames(p, "headers"), ExposeHeaders: headerNames(p, "exposed_headers")}
-	if made.admitsAll() && made.Credentials {
-		made.Credentials = false
-		p.note(different, "browsers send no credentials, because every website could use its visitors' cookies; name the websites with --origin")
+	result := &corsSettings{
+		Origins:       f.origins(p),
+		Credentials:   c.flag("credentials"),
+		Headers:       headerNames(p, "headers"),
+		ExposeHeaders: headerNames(p, "exposed_headers"),
 	}
-	if listed := c.texts("methods"); listed != nil || made.Credentials {
-		made.Methods = slices.DeleteFunc(slices.Clone(methods), func(m string) bool {
+	if result.admitsAll() && result.Credentials {
+		result.Credentials = false
+		p.note(different, "browsers send no credentials, because every website could use its visitors' cookies; "+
+			"name the websites with --origin")
+	}
+
+	if listed := c.texts("methods"); listed != nil || result.Credentials {
+		result.Methods = slices.DeleteFunc(slices.Clone(methods), func(m string) bool {
 			return listed != nil && !slices.Contains(listed, m) && !slices.Contains(safelistedMethods, m)
 		})
 	}
 	if age := c.number("max_age"); age > 0 {
-		made.MaxAge = seconds(min(age, config.MaxCORSAge))
+		result.MaxAge = seconds(min(age, config.MaxCORSAge))
 	}
+
 	// Credentials need explicit lists, and an empty list would be left out of the file, which allows every header.
-	if made.Credentials && slices.Contains(made.Headers, "*") || made.Headers == nil && (made.Credentials || c.has("headers")) {
-		made.Headers = f.requestHeaders()
-		p.note(different, "scripts may only send the headers %s", strings.Join(made.Headers, ", "))
+	invalidWildcard := result.Credentials && slices.Contains(result.Headers, "*")
+	missingList := result.Headers == nil && (result.Credentials || c.has("headers"))
+	if invalidWildcard || missingList {
+		result.Headers = f.requestHeaders()
+		p.note(different, "scripts may only send the headers %s", strings.Join(result.Headers, ", "))
 	}
-	if made.Credentials {
-		made.ExposeHeaders = slices.DeleteFunc(made.ExposeHeaders, func(h string) bool { return h == "*" })
+	if result.Credentials {
+		result.ExposeHeaders = slices.DeleteFunc(result.ExposeHeaders, func(h string) bool { return h == "*" })
 	}
-	return effect{apply: func(pol *policy) { pol.CORS = made }}
+
+	return effect{apply: func(pol *policy) { pol.CORS = result }}
 }
 
 // origins returns the origins that a cors plugin admits, which is never an empty list.
@@ -54,6 +70,7 @@ func (f *file) origins(p *plugin) []string {
 		}
 		return []string{"*"}
 	}
+
 	var plain, named set
 	for _, entry := range entries {
 		if origin, ok := plainOrigin(entry); ok {
@@ -65,6 +82,7 @@ func (f *file) origins(p *plugin) []string {
 			named.add(slices.DeleteFunc(slices.Clone(f.opts.Origins), func(o string) bool { return !re.MatchString(o) })...)
 		}
 	}
+
 	switch {
 	case plain.items != nil:
 		plain.add(named.items...)
@@ -104,20 +122,23 @@ func (f *file) requestHeaders() []string {
 	if f.corsHeaders != nil {
 		return f.corsHeaders
 	}
+
 	list := slices.Clone(commonHeaders)
 	for _, r := range f.routes {
 		for _, p := range f.pluginsFor(r) {
-			field := map[string]string{"key-auth": "key_names", "jwt": "header_names"}[p.name]
+			field := credentialFields[p.name]
 			if field == "" {
 				continue
 			}
 			for _, name := range p.config.texts(field) {
-				if reader.TokenFault(name) == "" && !slices.ContainsFunc(list, func(h string) bool { return strings.EqualFold(h, name) }) {
+				sameName := func(h string) bool { return strings.EqualFold(h, name) }
+				if reader.TokenFault(name) == "" && !slices.ContainsFunc(list, sameName) {
 					list = append(list, name)
 				}
 			}
 		}
 	}
+
 	f.corsHeaders = list
 	return list
 }
@@ -135,10 +156,13 @@ func (c *corsSettings) within(route *corsSettings) *corsSettings {
 		adopted.Credentials = false // the API's other routes don't allow them
 		return &adopted
 	}
+
 	narrowed := *c
 	narrowed.Origins = route.Origins
 	if !c.admitsAll() {
-		narrowed.Origins = slices.DeleteFunc(slices.Clone(c.Origins), func(o string) bool { return !slices.Contains(route.Origins, o) })
+		narrowed.Origins = slices.DeleteFunc(slices.Clone(c.Origins), func(o string) bool {
+			return !slices.Contains(route.Origins, o)
+		})
 	}
 	if len(narrowed.Origins) == 0 {
 		narrowed.Origins = []string{noOrigin}

@@ -72,65 +72,100 @@ func (p *policy) rule() string {
 // settle closes the actions that can't be part of the site's API. It returns the API's main action, whose route
 // is nil if the site serves nothing, and the settings that apply to the whole API.
 func (s *site) settle(rep *report) (main action, shared policy) {
-	var ownCORS []*route // the routes whose CORS settings aren't the main route's
-	for _, c := range s.cells {
-		for _, a := range slices.Backward(c.actions) {
-			if a.route != nil && !c.tail && (main.route == nil || main.route != s.owner && a.route == s.owner) {
-				main, shared = a, *a.route.policy
-			}
-		}
+	main = s.mainAction()
+	if main.route != nil {
+		shared = *main.route.policy
 	}
+
+	var ownCORS []*route // the routes whose CORS settings aren't the main route's
 	for _, c := range s.cells {
 		for i, a := range c.actions {
 			if a.route == nil {
 				continue
 			}
-			pol, inherited := a.route.policy, a.key() == s.cells[0].actions[i].key()
+
+			pol := a.route.policy
+			inherited := a.key() == s.cells[0].actions[i].key()
 			if c.tail && !inherited && (main.route == nil || pol.id != main.route.policy.id) {
 				c.actions[i] = action{closed: tailClosure(a.route.subject)}
 			} else if setting := conflict(&shared, pol); setting != "" {
-				c.actions[i] = action{closed: &closure{subject: a.route.subject, reason: fmt.Sprintf(
-					"it shares an API with %s, but differs in %s, which applies to a whole API. Give one of them its own host or path prefix", main.route.subject, setting)}}
+				reason := fmt.Sprintf("it shares an API with %s, but differs in %s, which applies to a whole API. "+
+					"Give one of them its own host or path prefix", main.route.subject, setting)
+				c.actions[i] = action{closed: &closure{subject: a.route.subject, reason: reason}}
 			} else {
-				shared.APIKey, shared.JWT = cmp.Or(shared.APIKey, pol.APIKey), cmp.Or(shared.JWT, pol.JWT)
+				shared.APIKey = cmp.Or(shared.APIKey, pol.APIKey)
+				shared.JWT = cmp.Or(shared.JWT, pol.JWT)
 				if !reflect.DeepEqual(shared.CORS, pol.CORS) {
-					rep.add(different, a.route.subject, "has the CORS settings of %s at %s, because they share an API", main.route.subject, s.location)
+					rep.add(different, a.route.subject, "has the CORS settings of %s at %s, because they share an API",
+						main.route.subject, s.location)
 					ownCORS = append(ownCORS, a.route)
 				}
 			}
 		}
 	}
+
 	for _, r := range ownCORS {
 		if narrowed := shared.CORS.within(r.policy.CORS); !reflect.DeepEqual(narrowed, shared.CORS) {
 			shared.CORS = narrowed
 			rep.add(different, r.subject, "its CORS origins restrict all routes at %s, because they share an API", s.location)
 		}
 	}
+
 	for _, c := range s.cells {
-		// If nothing is served here, don't let the other methods suggest that the URL doesn't exist.
-		at := slices.IndexFunc(c.actions, func(a action) bool { return a.closed != nil })
-		for i := range c.actions {
-			if at >= 0 && c.actions[i].closed == nil && !slices.ContainsFunc(c.actions, func(a action) bool { return a.route != nil }) {
-				c.actions[i] = c.actions[at]
+		c.closeOtherMethods()
+	}
+	return main, shared
+}
+
+// mainAction returns the first served action outside of the tails, preferring one that belongs to the site's owner.
+func (s *site) mainAction() (main action) {
+	for _, c := range s.cells {
+		for _, a := range slices.Backward(c.actions) {
+			if a.route == nil || c.tail {
+				continue
+			}
+			firstOfOwner := a.route == s.owner && main.route != s.owner
+			if main.route == nil || firstOfOwner {
+				main = a
 			}
 		}
 	}
-	return main, shared
+	return main
+}
+
+// closeOtherMethods closes all methods if one is closed and none is served, because HTTP 404 would suggest that the
+// URL doesn't exist.
+func (c *cell) closeOtherMethods() {
+	closed := slices.IndexFunc(c.actions, func(a action) bool { return a.closed != nil })
+	if closed < 0 || slices.ContainsFunc(c.actions, func(a action) bool { return a.route != nil }) {
+		return
+	}
+
+	for i := range c.actions {
+		if c.actions[i].closed == nil {
+			c.actions[i] = c.actions[closed]
+		}
+	}
 }
 
 // redundant reports whether the cell's requests would be treated the same without its routes.
 func (c *cell) redundant(catchAll *cell) bool {
 	like := func(other *cell) bool {
-		return other.actions == nil || slices.EqualFunc(c.actions, other.actions, func(x, y action) bool { return x.key() == y.key() })
+		sameKey := func(x, y action) bool { return x.key() == y.key() }
+		return other.actions == nil || slices.EqualFunc(c.actions, other.actions, sameKey)
 	}
+
 	// A path goes to its twin, or to its version with **, rather than to the catch-all.
 	covered := like(catchAll)
 	for rival := range c.rivals {
 		if rival != catchAll && !like(rival) {
 			return false
 		}
-		wider := c.slash && rival.text == c.twin().String() || rival.open() && slices.Equal(rival.exact().segments, c.segments)
-		covered = covered || wider && rival.actions != nil && rival != c && like(rival)
+		isTwin := c.slash && rival.text == c.twin().String()
+		isOpenVersion := rival.open() && slices.Equal(rival.exact().segments, c.segments)
+		if !covered && (isTwin || isOpenVersion) {
+			covered = rival.actions != nil && rival != c && like(rival)
+		}
 	}
 	return covered
 }
@@ -142,26 +177,20 @@ func (s *site) routes(rep *report) (keys []string, actions map[string]action) {
 		if c != s.cells[0] && c.redundant(s.cells[0]) {
 			continue
 		}
-		// Only the standard methods can have routes, so all others must agree.
-		other := c.actions[len(c.actions)-1]
-		for i, m := range s.methods {
-			if a := c.actions[i]; !slices.Contains(methods, m) && a.key() != other.key() {
-				r := cmp.Or(a.route, other.route)
-				other = (action{closed: cmp.Or(a.closed, other.closed)})
-				if other.closed == nil {
-					other.closed = &closure{subject: r.subject, reason: "a native route can't name the method " + m + ". Remove methods from the route"}
-				}
-			}
-		}
+
 		put := func(key string, a action) {
-			keys, actions[key] = append(keys, key), a
+			keys = append(keys, key)
+			actions[key] = a
 			if method, _, _ := strings.Cut(key, "/"); a.closed != nil {
 				if c.tail {
-					a.closed, a.excess = tailClosure(a.closed.subject), nil
+					a.closed = tailClosure(a.closed.subject)
+					a.excess = nil
 				}
 				rep.close(a.closed, method+strings.TrimSuffix(s.location.String(), "/")+c.text, a.excess)
 			}
 		}
+
+		other := s.defaultAction(c)
 		put(c.text, other)
 		for i, m := range s.methods {
 			fallback := other
@@ -173,11 +202,35 @@ func (s *site) routes(rep *report) (keys []string, actions map[string]action) {
 			}
 		}
 	}
+
 	// These matter if the child's API is deleted, or if another conversion replaces it.
 	for _, p := range s.closedBelow {
-		keys, actions[p.String()] = append(keys, p.String()), action{closed: tailClosure("")}
+		keys = append(keys, p.String())
+		actions[p.String()] = action{closed: tailClosure("")}
 	}
 	return keys, actions
+}
+
+// defaultAction returns the action for a cell's route without a method. Only the standard methods can have their own
+// routes, so the action is closed unless all others agree.
+func (s *site) defaultAction(c *cell) action {
+	other := c.actions[len(c.actions)-1]
+	for i, m := range s.methods {
+		a := c.actions[i]
+		if slices.Contains(methods, m) || a.key() == other.key() {
+			continue
+		}
+
+		r := cmp.Or(a.route, other.route)
+		other = action{closed: cmp.Or(a.closed, other.closed)}
+		if other.closed == nil {
+			other.closed = &closure{
+				subject: r.subject,
+				reason:  "a native route can't name the method " + m + ". Remove methods from the route",
+			}
+		}
+	}
+	return other
 }
 
 var closedResponse = &response{503, map[string]string{"Content-Type": "text/plain"}, "This route was not converted.\n"}
@@ -188,10 +241,11 @@ var noBackend = &backend{URL: "http://127.0.0.1:9"}
 // settings returns the native settings for a served action, except for its limits.
 func (a action) settings() settings {
 	pol := a.route.policy
-	made := settings{Respond: pol.Respond, RequestHeaders: pol.Request, ResponseHeaders: pol.Response}
+	result := settings{Respond: pol.Respond, RequestHeaders: pol.Request, ResponseHeaders: pol.Response}
 	if pol.Respond != nil {
-		return made
+		return result
 	}
+
 	b := a.route.service.backend
 	b.Targets = slices.Clone(b.Targets)
 	if b.URL != "" {
@@ -200,15 +254,17 @@ func (a action) settings() settings {
 	for i := range b.Targets {
 		b.Targets[i].URL += escapePath(a.base)
 	}
+
 	b.chooseHost(pol)
 	if pol.MaxBody > 0 {
 		b.MaxRequestBody = fmt.Sprintf("%dB", pol.MaxBody)
 	}
-	made.Backend = &b
+	result.Backend = &b
+
 	if a.from != "" {
-		made.Rewrite = &rewrite{a.from, a.to}
+		result.Rewrite = &rewrite{a.from, a.to}
 	}
-	return made
+	return result
 }
 
 // chooseHost applies Kong's precedence: a transformer's Host, then preserve_host, then the upstream's host_header,
@@ -217,12 +273,22 @@ func (b *backend) chooseHost(pol *policy) {
 	if pol.Host != "" {
 		b.Host = pol.Host
 	} else if pol.PreserveHost {
-		b.Host, b.PreserveHost = "", true
+		b.Host = ""
+		b.PreserveHost = true
 	}
-	usesTLS := strings.HasPrefix(cmp.Or(b.URL, append(b.Targets, target{})[0].URL), "https:")
+
+	usesTLS := strings.HasPrefix(b.firstURL(), "https:")
 	if name := withoutPort(b.Host); usesTLS && net.ParseIP(strings.Trim(name, "[]")) == nil {
 		b.ServerName = name
 	}
+}
+
+// firstURL returns the backend's URL, or else its first target's.
+func (b *backend) firstURL() string {
+	if b.URL == "" && len(b.Targets) > 0 {
+		return b.Targets[0].URL
+	}
+	return b.URL
 }
 
 // document returns the API for a site.
@@ -231,11 +297,14 @@ func (s *site) document(rep *report) *document {
 	keys, actions := s.routes(rep)
 	api := &nativeAPI{RequireSlash: s.requireSlash, Routes: map[string]*nativeRoute{}}
 	d := &document{api: api, sites: []*site{s}}
-	served, uniform := []action(nil), true
+
+	var served []action
+	uniform := true // all served actions behave like the main one
 	for _, key := range keys {
 		switch a := actions[key]; {
 		case a.route != nil:
-			served, uniform = append(served, a), uniform && a.key() == main.key()
+			served = append(served, a)
+			uniform = uniform && a.key() == main.key()
 			if !slices.Contains(d.routes, a.route) {
 				d.routes = append(d.routes, a.route)
 			}
@@ -245,50 +314,20 @@ func (s *site) document(rep *report) *document {
 			d.name = cmp.Or(d.name, fringeName)
 		}
 	}
+
 	if served != nil {
-		d.name, d.subject = cmp.Or(main.route.text("name"), "api"), main.route.subject
-		if service := main.route.service; service != nil {
-			d.name, d.subject = service.name, service.subject
+		d.nameAfter(main.route)
+		api.setDefaults(main, &shared, uniform)
+		hasOtherHeaders := func(a action) bool { return !maps.Equal(a.route.policy.Request, shared.Request) }
+		if !slices.ContainsFunc(served, hasOtherHeaders) {
+			api.RequestHeaders = shared.Request
 		}
-		api.HTTPSOnly, api.AllowIPs, api.DenyIPs, api.CORS = shared.HTTPSOnly, shared.AllowIPs, shared.DenyIPs, shared.CORS
-		if shared.rule() != "none" {
-			api.Auth = &auth{shared.APIKey, shared.JWT, shared.rule()}
-		}
-		if own := main.settings(); uniform {
-			api.settings = own
-		} else if own.Backend != nil { // routes merge their backend with this one, so it must have no other keys
-			api.Backend = &backend{URL: cmp.Or(own.Backend.URL, append(own.Backend.Targets, target{})[0].URL)}
-		}
-	}
-	if served != nil && !slices.ContainsFunc(served, func(a action) bool { return !maps.Equal(a.route.policy.Request, shared.Request) }) {
-		api.RequestHeaders = shared.Request
 	}
 	api.Backend = cmp.Or(api.Backend, noBackend)
+
 	common := d.placeLimits(served)
 	for _, key := range keys {
-		r := &nativeRoute{}
-		switch a := actions[key]; {
-		case a.closed != nil:
-			r.Auth, r.Respond = "none", closedResponse
-			if api.Limits != nil {
-				r.Cost = new(0)
-			}
-		case a.route == nil:
-			r.Serve = new(false)
-		default:
-			r.Auth, r.Scopes = a.route.policy.rule(), a.route.policy.Scope
-			if !uniform {
-				r.settings = a.settings()
-				if api.RequestHeaders != nil {
-					r.RequestHeaders = nil
-				}
-			}
-			for _, l := range a.route.policy.limiters {
-				if !l.inProduct(a.route.policy) && !slices.Contains(common, l) {
-					r.Limits, d.counted = tighten(r.Limits, l.limitsFor(a.route.policy)...), append(d.counted, l)
-				}
-			}
-		}
+		r := d.newRoute(actions[key], uniform, common)
 		if api.Auth == nil || len(keys) == 1 {
 			r.Auth = ""
 		}
@@ -296,20 +335,91 @@ func (s *site) document(rep *report) *document {
 			api.Routes[key] = r
 		}
 	}
-	if d.inProduct != nil {
-		for _, r := range d.routes {
-			if r.policy.APIKey != nil && !slices.Contains(r.policy.limiters, d.inProduct[0]) {
-				rep.add(different, r.subject, "the global limit applies in addition to the route's own, because the route shares an API with others")
-			}
+
+	d.reportAddedLimits(rep)
+	return d
+}
+
+// nameAfter names the document after a route's service, or after the route if it has none.
+func (d *document) nameAfter(r *route) {
+	d.name = cmp.Or(r.text("name"), "api")
+	d.subject = r.subject
+	if r.service != nil {
+		d.name = r.service.name
+		d.subject = r.service.subject
+	}
+}
+
+// setDefaults sets what applies to all of an API's routes. If uniform is true, that includes the main action's settings.
+func (api *nativeAPI) setDefaults(main action, shared *policy, uniform bool) {
+	api.HTTPSOnly = shared.HTTPSOnly
+	api.AllowIPs = shared.AllowIPs
+	api.DenyIPs = shared.DenyIPs
+	api.CORS = shared.CORS
+	if shared.rule() != "none" {
+		api.Auth = &auth{shared.APIKey, shared.JWT, shared.rule()}
+	}
+
+	mainSettings := main.settings()
+	if uniform {
+		api.settings = mainSettings
+	} else if mainSettings.Backend != nil { // routes merge their backend with this one, so it must have no other keys
+		api.Backend = &backend{URL: mainSettings.Backend.firstURL()}
+	}
+}
+
+// newRoute returns the native route for an action, and adds its limiters to d.counted. It leaves out what the API
+// already has, which is the common limiters and, if uniform is true, the settings.
+func (d *document) newRoute(a action, uniform bool, common []*limiter) *nativeRoute {
+	if a.closed != nil {
+		r := &nativeRoute{Auth: "none"}
+		r.Respond = closedResponse
+		if d.api.Limits != nil {
+			r.Cost = new(0)
+		}
+		return r
+	}
+	if a.route == nil {
+		return &nativeRoute{Serve: new(false)}
+	}
+
+	pol := a.route.policy
+	r := &nativeRoute{Auth: pol.rule(), Scopes: pol.Scope}
+	if !uniform {
+		r.settings = a.settings()
+		if d.api.RequestHeaders != nil {
+			r.RequestHeaders = nil
 		}
 	}
-	return d
+
+	for _, l := range pol.limiters {
+		if !l.inProduct(pol) && !slices.Contains(common, l) {
+			r.Limits = tighten(r.Limits, l.limitsFor(pol)...)
+			d.counted = append(d.counted, l)
+		}
+	}
+	return r
+}
+
+// reportAddedLimits reports the routes that override a global limit in Kong, but are subject to it in the product.
+func (d *document) reportAddedLimits(rep *report) {
+	if d.inProduct == nil {
+		return
+	}
+	for _, r := range d.routes {
+		if r.policy.APIKey != nil && !slices.Contains(r.policy.limiters, d.inProduct[0]) {
+			rep.add(different, r.subject, "the global limit applies in addition to the route's own, "+
+				"because the route shares an API with others")
+		}
+	}
 }
 
 // placeLimits gives the API the limiters that all its routes share, and returns them. It also applies the
 // limiters' options.
 func (d *document) placeLimits(served []action) (common []*limiter) {
-	api, tolerant, limited := d.api, true, false
+	api := d.api
+	tolerant := true
+	limited := false
 	for _, a := range served {
 		pol := a.route.policy
 		for _, l := range pol.limiters {
@@ -320,9 +430,12 @@ func (d *document) placeLimits(served []action) (common []*limiter) {
 			case l.inProduct(pol) && !slices.Contains(d.inProduct, l):
 				d.inProduct = append(d.inProduct, l)
 			case !l.inProduct(pol) && everywhere && !slices.Contains(common, l):
-				api.Limits, common = tighten(api.Limits, l.limitsFor(pol)...), append(common, l)
+				api.Limits = tighten(api.Limits, l.limitsFor(pol)...)
+				common = append(common, l)
 			}
-			tolerant, limited = tolerant && l.config.flag("fault_tolerant"), limited || !l.inProduct(pol)
+
+			tolerant = tolerant && l.config.flag("fault_tolerant")
+			limited = limited || !l.inProduct(pol)
 			if l.config.flag("hide_client_headers") {
 				api.RateLimitHeaders = new(false)
 			}
@@ -331,6 +444,7 @@ func (d *document) placeLimits(served []action) (common []*limiter) {
 			}
 		}
 	}
+
 	d.counted = slices.Clone(common)
 	if tolerant && limited {
 		api.FailOpen = "limits"
@@ -339,38 +453,11 @@ func (d *document) placeLimits(served []action) (common []*limiter) {
 }
 
 // documents returns the APIs for all sites. Sites that behave alike and share their counters share an API.
-func (l *layout) documents(product string, rep *report) (list []*document) {
-	joinable := map[string]*document{}
-	made := make([]*document, len(l.ordered))
-	for i, s := range slices.Backward(l.ordered) {
-		made[i] = s.document(rep)
-		if parent := l.parent(s); parent != nil && made[i].subject == "" && made[i].name == closedName {
-			p, _ := prefixPath(s.prefix + "/").patterns[0].below(parent.prefix)
-			if s.requireSlash {
-				p.segments = slices.Insert(slices.Clone(p.segments), len(p.segments)-1, anySegment)
-			}
-			parent.closedBelow = append(parent.closedBelow, p)
-		}
-	}
-	for i, s := range l.ordered {
-		d := made[i]
-		if d.name == "" && l.parent(s) == nil {
-			continue // it would respond to everything with HTTP 404
-		}
-		d.name = cmp.Or(d.name, fringeName)
-		text, _ := json.Marshal(d.api) // it has only plain values
-		key := d.name + " " + string(text)
-		for _, limiter := range slices.Concat(d.counted, d.inProduct) {
-			key += fmt.Sprintf(" %p", limiter)
-		}
-		if same := joinable[key]; same != nil && len(same.sites) < config.MaxPublicURLs {
-			same.sites, same.routes = append(same.sites, s), append(same.routes, d.routes...)
-		} else {
-			joinable[key], list = d, append(list, d)
-		}
-	}
+func (l *layout) documents(product string, rep *report) []*document {
+	list := l.joinDocuments(l.siteDocuments(rep))
+
 	// Services get the first pick of names.
-	slices.SortStableFunc(list, func(a, b *document) int { return min(len(b.subject), 1) - min(len(a.subject), 1) })
+	slices.SortStableFunc(list, func(a, b *document) int { return compareBools(a.subject == "", b.subject == "") })
 	names := map[string]int{strings.ToLower(product): 1}
 	nested := firstSegments(l.ordered)
 	for _, d := range list {
@@ -379,7 +466,52 @@ func (l *layout) documents(product string, rep *report) (list []*document) {
 			d.api.URLs = append(d.api.URLs, escapeURL(s.location))
 		}
 	}
+
 	reportSplitLimits(list, rep)
+	return list
+}
+
+// siteDocuments returns a document for each site in l.ordered. It visits children first, because their parent also
+// closes the URLs of those that are closed entirely.
+func (l *layout) siteDocuments(rep *report) []*document {
+	perSite := make([]*document, len(l.ordered))
+	for i, s := range slices.Backward(l.ordered) {
+		perSite[i] = s.document(rep)
+		if parent := l.parent(s); parent != nil && perSite[i].subject == "" && perSite[i].name == closedName {
+			p, _ := prefixPath(s.prefix + "/").patterns[0].below(parent.prefix)
+			if s.requireSlash {
+				p.segments = slices.Insert(slices.Clone(p.segments), len(p.segments)-1, anySegment)
+			}
+			parent.closedBelow = append(parent.closedBelow, p)
+		}
+	}
+	return perSite
+}
+
+// joinDocuments merges the documents that differ only in their sites.
+func (l *layout) joinDocuments(perSite []*document) (list []*document) {
+	joinable := map[string]*document{}
+	for i, s := range l.ordered {
+		d := perSite[i]
+		if d.name == "" && l.parent(s) == nil {
+			continue // it would respond to everything with HTTP 404
+		}
+		d.name = cmp.Or(d.name, fringeName)
+
+		text, _ := json.Marshal(d.api) // it has only plain values
+		key := d.name + " " + string(text)
+		for _, limiter := range slices.Concat(d.counted, d.inProduct) {
+			key += fmt.Sprintf(" %p", limiter)
+		}
+
+		if same := joinable[key]; same != nil && len(same.sites) < config.MaxPublicURLs {
+			same.sites = append(same.sites, s)
+			same.routes = append(same.routes, d.routes...)
+		} else {
+			joinable[key] = d
+			list = append(list, d)
+		}
+	}
 	return list
 }
 
@@ -405,20 +537,24 @@ func firstSegments(sites []*site) map[string]bool {
 // because some file systems ignore case. An API at /NAME reserves all hostless URLs below it, so it can't have
 // a name in nested.
 func uniqueName(used map[string]int, nested map[string]bool, d *document) string {
-	clean := func(text string, most int) string {
+	clean := func(text string, maxLength int) string {
 		text = strings.Trim(notInName.ReplaceAllString(withoutAccents(text), "-"), "-.")
-		return text[:min(len(text), most)]
+		return text[:min(len(text), maxLength)]
 	}
 	base := cmp.Or(clean(d.name, 40), "api")
 	if suffix := clean(d.sites[0].prefix, 16); used[strings.ToLower(base)] > 0 && suffix != "" && d.subject != "" {
 		base += "-" + suffix
 	}
+
 	reserves := func(name string) bool {
-		return nested[name] && slices.ContainsFunc(d.sites, func(s *site) bool { return s.location == location{anyHost, "/" + name} })
+		return nested[name] && slices.ContainsFunc(d.sites, func(s *site) bool {
+			return s.location == location{anyHost, "/" + name}
+		})
 	}
 	if reserves(base) {
 		base += "-api"
 	}
+
 	name := base
 	for used[strings.ToLower(name)] > 0 || strings.HasSuffix(name, ".gateway") || reserves(name) {
 		used[strings.ToLower(base)]++

@@ -3,6 +3,7 @@ package kong
 import (
 	"cmp"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -15,19 +16,26 @@ var (
 // parseExpression returns one matcher for each alternative of an expression. Whatever it doesn't understand
 // becomes a condition, so the matchers accept at least the requests that the expression does.
 func parseExpression(tokens []string, m matcher) (list []*matcher) {
-	all, either := operands(tokens, "&&"), operands(tokens, "||")
+	andOperands := operands(tokens, "&&")
+	orOperands := operands(tokens, "||")
 	switch {
-	case len(all) > 1 && len(either) > 1: // Kong's precedence is the opposite of what people expect
-		all = [][]string{nil}
-	case len(either) > 1:
-		for _, operand := range either {
+	case len(andOperands) > 1 && len(orOperands) > 1: // Kong's precedence is the opposite of what people expect
+		andOperands = [][]string{nil}
+	case len(orOperands) > 1:
+		for _, operand := range orOperands {
 			list = append(list, parseExpression(operand, m)...)
 		}
 		return list
 	}
-	for _, operand := range all {
-		parts := append(comparison.FindStringSubmatch(strings.Join(operand, " ")), "", "", "", "")
-		switch test, value := parts[1], parts[2]+parts[3]; {
+
+	for _, operand := range andOperands {
+		var test, value string
+		if parts := comparison.FindStringSubmatch(strings.Join(operand, " ")); parts != nil {
+			test = parts[1]
+			value = parts[2] + parts[3] // only one of the two string syntaxes matches
+		}
+
+		switch {
 		case isPlaceholder(value):
 			m.condition = "an expression with a placeholder"
 		case test == "http.method ==" && m.methods == nil:
@@ -44,23 +52,29 @@ func parseExpression(tokens []string, m matcher) (list []*matcher) {
 			m.condition = "an expression that can't be translated"
 		}
 	}
+
 	m.path = cmp.Or(m.path, prefixPath(""))
 	return []*matcher{&m}
 }
 
 // operands splits tokens at an operator outside of parentheses, and removes the parentheses around each part.
 func operands(tokens []string, operator string) (list [][]string) {
-	depth, from, grouped := 0, 0, true
-	for i, token := range append(tokens[:len(tokens):len(tokens)], operator) {
+	depth, from := 0, 0
+	grouped := true // the operand so far is within one pair of parentheses
+
+	for i, token := range append(slices.Clip(tokens), operator) {
+		separates := token == operator && depth == 0
 		switch {
-		case token == operator && depth == 0 || i == len(tokens):
+		case separates || i == len(tokens):
 			list = append(list, tokens[from:i])
 			if grouped && i-from > 2 {
 				list[len(list)-1] = tokens[from+1 : i-1]
 			}
-			from, grouped = i+1, true
+			from = i + 1
+			grouped = true
 		case token == "(":
-			grouped, depth = grouped && (depth > 0 || i == from), depth+1
+			grouped = grouped && (depth > 0 || i == from)
+			depth++
 		case token == ")":
 			depth--
 		case depth == 0:

@@ -51,19 +51,22 @@ func entity() schema {
 
 var (
 	fileSchema = schema{}.
-			translated("_format_version _info _plugin_configs services routes upstreams targets plugins consumers keyauth_credentials acls jwt_secrets").
-			translated("consumer_groups consumer_group_consumers consumer_group_plugins").
-			inert("_transform _comment _ignore _workspace _konnect workspaces parameters tags licenses vaults keys key_sets rbac_roles partials").
-			inert(otherCredentials).
-			differs("certificates snis", "configure the nodes' certificates with --tls-cert or --acme-email").
-			differs("ca_certificates", "set --upstream-ca on the nodes, or caCertificate on a backend")
+			translated("_format_version _info _plugin_configs services routes upstreams targets plugins consumers "+
+			"keyauth_credentials acls jwt_secrets").
+		translated("consumer_groups consumer_group_consumers consumer_group_plugins").
+		inert("_transform _comment _ignore _workspace _konnect workspaces parameters tags licenses vaults keys key_sets "+
+			"rbac_roles partials").
+		inert(otherCredentials).
+		differs("certificates snis", "configure the nodes' certificates with --tls-cert or --acme-email").
+		differs("ca_certificates", "set --upstream-ca on the nodes, or caCertificate on a backend")
 
 	serviceSchema = entity().
 			translated("name url protocol=http host port=80 path read_timeout=60000 enabled=true routes plugins").
 			inert("tls_verify").
 			differs("retries=5", "Tollgate always retries requests that a backend can't have seen; set backend.retries for more").
-			differs("connect_timeout=60000 write_timeout=60000", "the nodes use --upstream-connect-timeout and the backend's timeout instead").
-			differs("client_certificate ca_certificates tls_verify_depth", "set clientCertificate or caCertificate on the backend")
+			differs("connect_timeout=60000 write_timeout=60000",
+			"the nodes use --upstream-connect-timeout and the backend's timeout instead").
+		differs("client_certificate ca_certificates tls_verify_depth", "set clientCertificate or caCertificate on the backend")
 
 	routeSchema = entity().
 			translated("name service plugins protocols methods hosts paths headers snis sources destinations expression priority").
@@ -77,9 +80,11 @@ var (
 
 	upstreamSchema = entity().
 			translated("name targets algorithm=round-robin hash_on=none hash_on_header healthchecks host_header").
-			inert("slots use_srv_name hash_on_cookie hash_on_cookie_path hash_on_query_arg hash_on_uri_capture sticky_sessions_cookie sticky_sessions_cookie_path").
-			differs("hash_fallback=none hash_fallback_header hash_fallback_query_arg hash_fallback_uri_capture", "there is no second hash input").
-			differs("client_certificate", "set clientCertificate on the backend")
+			inert("slots use_srv_name hash_on_cookie hash_on_cookie_path hash_on_query_arg hash_on_uri_capture "+
+			"sticky_sessions_cookie sticky_sessions_cookie_path").
+		differs("hash_fallback=none hash_fallback_header hash_fallback_query_arg hash_fallback_uri_capture",
+			"there is no second hash input").
+		differs("client_certificate", "set clientCertificate on the backend")
 
 	targetSchema = entity().translated("target weight=100 upstream").restricts("failover=false")
 
@@ -97,12 +102,14 @@ var (
 )
 
 // otherCredentials belong to plugins that close their routes anyway.
-const otherCredentials = "basicauth_credentials hmacauth_credentials oauth2_credentials oauth2_tokens oauth2_authorization_codes mtls_auth_credentials"
+const otherCredentials = "basicauth_credentials hmacauth_credentials oauth2_credentials oauth2_tokens " +
+	"oauth2_authorization_codes mtls_auth_credentials"
 
 func rateLimitSchema() schema {
 	return schema{}.
 		translated("header_name hide_client_headers=false error_code=429 fault_tolerant=true").
-		inert("redis sync_rate redis_host redis_port redis_username redis_password redis_ssl redis_ssl_verify redis_server_name redis_timeout redis_database").
+		inert("redis sync_rate redis_host redis_port redis_username redis_password redis_ssl redis_ssl_verify " +
+			"redis_server_name redis_timeout redis_database").
 		inert("error_message")
 }
 
@@ -130,12 +137,14 @@ var configSchemas = map[string]schema{
 		inert("realm principals.directory principals.error_on_miss").
 		restricts("anonymous identity_realms=[map[scope:cp]] principals.enabled=false").
 		differs("key_in_body=false", "API keys are not read from the body").
-		differs("run_on_preflight=true", "OPTIONS requests need an API key too, unless they are CORS preflights that Tollgate responds to"),
+		differs("run_on_preflight=true", "OPTIONS requests need an API key too, "+
+			"unless they are CORS preflights that Tollgate responds to"),
 	"jwt": schema{}.
 		translated("header_names=authorization cookie_names secret_is_base64=false").
 		inert("realm claims_to_verify uri_param_names").
 		restricts("anonymous key_claim_name=iss maximum_expiration=0").
-		differs("run_on_preflight=true", "OPTIONS requests need a token too, unless they are CORS preflights that Tollgate responds to"),
+		differs("run_on_preflight=true", "OPTIONS requests need a token too, "+
+			"unless they are CORS preflights that Tollgate responds to"),
 	"acl": schema{}.
 		translated("allow deny whitelist blacklist").
 		inert("hide_groups_header").

@@ -69,7 +69,8 @@ type route struct {
 // close closes the route, unless there is a reason for that already.
 func (r *route) close(format string, args ...any) {
 	if r.closed == nil {
-		r.policy, r.closed = nil, &closure{subject: r.subject, reason: fmt.Sprintf(format, args...)}
+		r.policy = nil
+		r.closed = &closure{subject: r.subject, reason: fmt.Sprintf(format, args...)}
 	}
 }
 
@@ -98,10 +99,19 @@ func read(text string, opts *Options) (*file, error) {
 	if err := node.Decode(&root); err != nil {
 		return nil, fmt.Errorf("is not valid YAML: %w", err)
 	}
-	f := &file{opts: opts, report: newReport(), errors: respelled(node),
-		serviceIndex: index[*service]{}, routeIndex: index[*route]{}, consumerIndex: index[*consumer]{}, groupIndex: index[*group]{}}
+
+	f := &file{
+		opts:          opts,
+		report:        newReport(),
+		errors:        respelled(node),
+		serviceIndex:  index[*service]{},
+		routeIndex:    index[*route]{},
+		consumerIndex: index[*consumer]{},
+		groupIndex:    index[*group]{},
+	}
 	f.errors = f.errors[:min(len(f.errors), maxErrors)]
 	f.root = f.object("the file", root, fileSchema, nil)
+
 	version := f.root.text(versionKey)
 	major, _, _ := strings.Cut(version, ".")
 	if !slices.Contains([]string{"1", "2", "3"}, major) {
@@ -109,8 +119,10 @@ func read(text string, opts *Options) (*file, error) {
 	}
 	f.legacy = major != "3"
 	if f.legacy {
-		f.report.add(notes, "", "routes are prioritized as in Kong 2, because the format is %s; if you run this file on Kong 3, first upgrade it with `deck file convert`", version)
+		f.report.add(notes, "", "routes are prioritized as in Kong 2, because the format is %s; "+
+			"if you run this file on Kong 3, first upgrade it with `deck file convert`", version)
 	}
+
 	f.defaults, _ = mappingOf(f.root.get("_info.defaults"))
 	services := f.readRoutes()
 	f.readConsumers()
@@ -127,7 +139,8 @@ func read(text string, opts *Options) (*file, error) {
 const removeIt = "If you can do without it, remove it from the Kong file"
 
 func (f *file) readRoutes() (services []*service) {
-	upstreams, targets := index[*object]{}, map[*object][]*object{}
+	upstreams := index[*object]{}
+	targets := map[*object][]*object{}
 	for _, u := range f.root.objects("upstreams", "upstream", upstreamSchema) {
 		upstreams.add(u, u)
 		targets[u] = u.objects("targets", "target", targetSchema)
@@ -137,6 +150,7 @@ func (f *file) readRoutes() (services []*service) {
 			targets[u] = append(targets[u], t)
 		}
 	}
+
 	for _, o := range f.root.objects("services", "service", serviceSchema) {
 		s := newService(o, upstreams, targets)
 		services = append(services, s)
@@ -145,10 +159,15 @@ func (f *file) readRoutes() (services []*service) {
 			f.addRoute(r, s)
 		}
 	}
+
 	for _, o := range f.root.objects("routes", "route", routeSchema) {
-		if owners := f.serviceIndex.find(o.get("service")); len(owners) == 1 {
+		owners := f.serviceIndex.find(o.get("service"))
+		if len(owners) == 1 {
 			f.addRoute(o, owners[0])
-		} else if r := f.addRoute(o, nil); o.has("service") {
+			continue
+		}
+		r := f.addRoute(o, nil)
+		if o.has("service") {
 			r.close("the file has %d services named %s. Make it exactly one", len(owners), referenceOf(o.get("service")))
 		}
 	}
@@ -158,6 +177,7 @@ func (f *file) readRoutes() (services []*service) {
 func (f *file) addRoute(o *object, s *service) *route {
 	r := &route{object: o, service: s, strip: o.flag("strip_path")}
 	f.routeIndex.add(o, r)
+
 	switch {
 	case s != nil && !s.flag("enabled"):
 		o.note(notes, "left out, because its service is disabled")
@@ -166,6 +186,7 @@ func (f *file) addRoute(o *object, s *service) *route {
 	default:
 		f.routes = append(f.routes, r)
 	}
+
 	if r.grpcOnly() && o.values["strip_path"] == nil {
 		r.strip = false // gRPC routes have another default
 	}
@@ -191,37 +212,61 @@ func (r *route) httpsOnly() bool {
 }
 
 // schemes maps a service's protocol to a URL scheme and a native protocol.
-var schemes = map[string][2]string{
-	"http": {"http", ""}, "https": {"https", ""}, "ws": {"http", ""}, "wss": {"https", ""}, "grpc": {"http", "h2c"}, "grpcs": {"https", "h2"},
+var schemes = map[string]struct{ name, protocol string }{
+	"http":  {"http", ""},
+	"https": {"https", ""},
+	"ws":    {"http", ""},
+	"wss":   {"https", ""},
+	"grpc":  {"http", "h2c"},
+	"grpcs": {"https", "h2"},
 }
 
 func newService(o *object, upstreams index[*object], targets map[*object][]*object) *service {
-	protocol, host, port, path := o.text("protocol"), o.text("host"), o.text("port"), o.text("path")
+	protocol := o.text("protocol")
+	host := o.text("host")
+	port := o.text("port")
+	path := o.text("path")
 	s := &service{object: o}
 	if text := o.text("url"); text != "" {
 		u, err := url.Parse(text)
 		if err != nil || u.Hostname() == "" {
-			s.problem, u = fmt.Sprintf("the url of %s is not valid. Correct it", o.subject), &url.URL{}
+			s.problem = fmt.Sprintf("the url of %s is not valid. Correct it", o.subject)
+			u = &url.URL{}
 		}
-		protocol, host, path = u.Scheme, u.Hostname(), u.EscapedPath()
-		port = cmp.Or(u.Port(), map[string]string{"https": "443"}[protocol], "80")
+		protocol = u.Scheme
+		host = u.Hostname()
+		path = u.EscapedPath()
+		port = cmp.Or(u.Port(), "80")
+		if u.Port() == "" && protocol == "https" {
+			port = "443"
+		}
 	}
-	s.name, s.path = cmp.Or(o.text("name"), host), cmp.Or(path, "/")
+
+	s.name = cmp.Or(o.text("name"), host)
+	s.path = cmp.Or(path, "/")
 	scheme, known := schemes[protocol]
-	s.backend = backend{Protocol: scheme[1], Timeout: fmt.Sprintf("%dms", min(max(o.number("read_timeout"), 10), 3_600_000)), RewriteRedirects: new(false)}
+	s.backend = backend{
+		Protocol:         scheme.protocol,
+		Timeout:          fmt.Sprintf("%dms", min(max(o.number("read_timeout"), 10), 3_600_000)),
+		RewriteRedirects: new(false),
+	}
+
 	addresses := o.texts("url", "host", "port", "path")
 	if list := upstreams[host]; len(list) > 0 {
-		s.balance(list[0], targets[list[0]], scheme[0])
+		s.balance(list[0], targets[list[0]], scheme.name)
 		addresses = append(addresses, list[0].text("host_header"))
 		for _, t := range targets[list[0]] {
 			addresses = append(addresses, t.text("target"))
 		}
 	} else {
-		s.backend.URL = origin(scheme[0], host, port)
+		s.backend.URL = origin(scheme.name, host, port)
 	}
-	switch i, fields := slices.IndexFunc(addresses, isPlaceholder), o.review(); {
-	case i >= 0:
-		s.problem = fmt.Sprintf("the backend's address has the placeholder %s: %s", placeholderIn(addresses[i]), fillIn)
+
+	placeholder := slices.IndexFunc(addresses, isPlaceholder)
+	fields := o.review()
+	switch {
+	case placeholder >= 0:
+		s.problem = fmt.Sprintf("the backend's address has the placeholder %s: %s", placeholderIn(addresses[placeholder]), fillIn)
 	case s.problem != "":
 	case host == "":
 		s.problem = o.subject + " has no host. Add one"
@@ -229,7 +274,7 @@ func newService(o *object, upstreams index[*object], targets map[*object][]*obje
 		s.problem = fmt.Sprintf("%s speaks %s, but Tollgate only proxies HTTP and gRPC", o.subject, protocol)
 	case fields != "":
 		s.problem = fmt.Sprintf("%s has %s, which is not converted and may restrict access. %s", o.subject, fields, removeIt)
-	case scheme[0] == "https" && o.text("tls_verify") != "true":
+	case scheme.name == "https" && o.text("tls_verify") != "true":
 		o.note(different, "the backend's certificate is verified; if you have your own CA, set --upstream-ca")
 	}
 	return s
@@ -243,20 +288,47 @@ func origin(scheme, host, port string) string {
 
 // balance configures the backend from an upstream.
 func (s *service) balance(u *object, targets []*object, scheme string) {
-	const maxWeight = 1000
-	b, heaviest, fields := &s.backend, int64(maxWeight), u.review()
+	heaviest := int64(maxWeight)
+	fields := u.review()
 	for _, t := range targets {
-		heaviest, fields = max(heaviest, t.number("weight")), cmp.Or(fields, t.review())
+		heaviest = max(heaviest, t.number("weight"))
+		fields = cmp.Or(fields, t.review())
 	}
-	var ports set
+
+	ports := s.backend.addTargets(targets, scheme, heaviest)
+	s.backend.setHost(u, scheme, ports)
+	s.backend.setBalancing(u)
+	s.backend.setHealthCheck(u)
+
+	if len(targets) == 0 {
+		s.problem = u.subject + " has no targets. Add one"
+	} else if fields != "" {
+		s.problem = fmt.Sprintf("%s has %s, which is not converted. %s", u.subject, fields, removeIt)
+	}
+}
+
+// maxWeight is the highest weight of a native target.
+const maxWeight = 1000
+
+// addTargets adds an upstream's targets, and returns their ports. It scales the weights so that heaviest becomes
+// maxWeight, rounding up.
+func (b *backend) addTargets(targets []*object, scheme string, heaviest int64) (ports set) {
 	for _, t := range targets {
 		host, port, err := net.SplitHostPort(t.text("target"))
 		if err != nil {
-			host, port = strings.Trim(t.text("target"), "[]"), "8000"
+			host = strings.Trim(t.text("target"), "[]")
+			port = "8000"
 		}
 		ports.add(port)
-		b.Targets = append(b.Targets, target{origin(scheme, host, port), (t.number("weight")*maxWeight + heaviest - 1) / heaviest})
+
+		weight := (t.number("weight")*maxWeight + heaviest - 1) / heaviest
+		b.Targets = append(b.Targets, target{origin(scheme, host, port), weight})
 	}
+	return ports
+}
+
+// setHost converts an upstream's host_header.
+func (b *backend) setHost(u *object, scheme string, ports set) {
 	b.Host = u.text("host_header")
 	switch {
 	case b.Host == "":
@@ -267,9 +339,14 @@ func (s *service) balance(u *object, targets []*object, scheme string) {
 	default:
 		u.note(different, "Host is %s without the target's port, because the targets have different ports", b.Host)
 	}
+}
+
+// setBalancing converts an upstream's load balancing algorithm.
+func (b *backend) setBalancing(u *object) {
 	switch on := u.text("hash_on"); {
 	case on == "header":
-		b.Balance, b.HashHeader = "hash", u.text("hash_on_header")
+		b.Balance = "hash"
+		b.HashHeader = u.text("hash_on_header")
 	case on != "none":
 		b.Balance = "hash"
 		if on != "ip" {
@@ -280,20 +357,23 @@ func (s *service) balance(u *object, targets []*object, scheme string) {
 	default:
 		b.Balance = "roundRobin"
 	}
+}
+
+// setHealthCheck converts an upstream's active health check.
+func (b *backend) setHealthCheck(u *object) {
 	const active = "healthchecks.active."
 	if interval := u.number(active + "healthy.interval"); interval > 0 && u.text(active+"type") != "tcp" {
-		b.HealthCheck = &healthCheck{Path: cmp.Or(u.text(active+"http_path"), "/"),
-			Interval: seconds(min(interval, 3600)), Timeout: seconds(min(max(u.number(active+"timeout"), 1), 60))}
+		b.HealthCheck = &healthCheck{
+			Path:     cmp.Or(u.text(active+"http_path"), "/"),
+			Interval: seconds(min(interval, 3600)),
+			Timeout:  seconds(min(max(u.number(active+"timeout"), 1), 60)),
+		}
 		if b.Protocol != "" {
-			b.HealthCheck.Path, b.HealthCheck.GRPC = "", true
+			b.HealthCheck.Path = ""
+			b.HealthCheck.GRPC = true
 		}
 	}
 	u.note(different, "Tollgate's own rules decide when a target is unhealthy")
-	if len(targets) == 0 {
-		s.problem = u.subject + " has no targets. Add one"
-	} else if fields != "" {
-		s.problem = fmt.Sprintf("%s has %s, which is not converted. %s", u.subject, fields, removeIt)
-	}
 }
 
 func seconds(n int64) string { return strconv.FormatInt(n, 10) + "s" }
@@ -327,27 +407,34 @@ func (f *file) readPlugins(services []*service) {
 func (f *file) attach(parent *object, list string, outer scope) {
 	shared, _ := mappingOf(f.root.get("_plugin_configs"))
 	for _, o := range parent.objects(list, "plugin", pluginSchema) {
-		in, owner := scope{
-			refer(o, "service", f.serviceIndex, outer.services), refer(o, "route", f.routeIndex, outer.routes),
-			refer(o, "consumer", f.consumerIndex, outer.consumers), refer(o, "consumer_group", f.groupIndex, outer.groups),
-		}, parent.subject
+		in := scope{
+			services:  refer(o, "service", f.serviceIndex, outer.services),
+			routes:    refer(o, "route", f.routeIndex, outer.routes),
+			consumers: refer(o, "consumer", f.consumerIndex, outer.consumers),
+			groups:    refer(o, "consumer_group", f.groupIndex, outer.groups),
+		}
+		owner := parent.subject
 		for _, kind := range []string{"service", "route", "consumer_group", "consumer"} {
 			if o.has(kind) {
 				owner = kind + " " + referenceOf(o.get(kind))
 			}
 		}
+
 		p := &plugin{object: o, name: o.text("name"), services: in.services, routes: in.routes}
 		o.subject = "global plugin " + p.name
 		if owner != f.root.subject {
 			o.subject = p.name + " on " + owner
 		}
+
 		defaults, ok := mappingOf(shared[o.text("_config")])
 		if o.has("_config") && (!ok || defaults == nil) {
 			o.invalid("_config", o.get("_config"), "a name in _plugin_configs")
 		}
 		p.config = f.object(o.subject, o.get("config"), configSchemas[p.name], defaults)
+
+		otherProtocols := o.has("protocols") && !speaks(o, httpProtocols...)
 		switch {
-		case !o.flag("enabled") || o.has("protocols") && !speaks(o, httpProtocols...):
+		case !o.flag("enabled") || otherProtocols:
 			o.note(notes, "left out, because it is disabled or is for other protocols")
 		case slices.Contains(f.opts.Without, p.name):
 			o.note(different, "left out because of --without")

@@ -28,20 +28,32 @@ type step struct{ action, name, value string }
 func (h headerRules) apply(s step) {
 	name := textproto.CanonicalMIMEHeaderKey(s.name)
 	rule := h[name]
-	for v, present := range map[*headerValue]bool{&rule.IfPresent: !rule.IfPresent.Remove, &rule.IfAbsent: rule.IfAbsent.Set} {
-		switch {
-		case s.action == "remove":
-			*v = headerValue{Remove: true}
-		case s.action == "append", present == (s.action == "replace"):
-			*v = headerValue{Set: true, Text: s.value}
-		}
-	}
+	rule.IfPresent = rule.IfPresent.after(s, !rule.IfPresent.Remove)
+	rule.IfAbsent = rule.IfAbsent.after(s, rule.IfAbsent.Set)
 	h[name] = rule
 }
 
+// after returns the value after a step, given whether the header is present before it.
+func (v headerValue) after(s step, present bool) headerValue {
+	switch {
+	case s.action == "remove":
+		return headerValue{Remove: true}
+	case s.action == "append", s.action == "replace" && present, s.action == "add" && !present:
+		return headerValue{Set: true, Text: s.value}
+	}
+	return v
+}
+
 // identityHeaders lists the headers that Kong sets or clears after authentication, which backends therefore trust.
-var identityHeaders = []string{"X-Consumer-Username", "X-Consumer-Custom-Id", "X-Consumer-Groups", "X-Authenticated-Groups",
-	"X-Credential-Identifier", "X-Credential-Username", "X-Anonymous-Consumer"}
+var identityHeaders = []string{
+	"X-Consumer-Username",
+	"X-Consumer-Custom-Id",
+	"X-Consumer-Groups",
+	"X-Authenticated-Groups",
+	"X-Credential-Identifier",
+	"X-Credential-Username",
+	"X-Anonymous-Consumer",
+}
 
 // hideIdentity removes the client's copies of the identity headers before any other rule sees them. Tollgate sets
 // X-Consumer-Id itself if there is an API key.
@@ -64,6 +76,7 @@ func transformer(p *plugin) effect {
 	if uri != "" && uri.fault() != "" {
 		return unconverted(p, "sets replace.uri to "+uri.fault())
 	}
+
 	var steps []step
 	var host string
 	for _, action := range []string{"remove", "rename", "replace", "add", "append"} {
@@ -72,6 +85,7 @@ func transformer(p *plugin) effect {
 			if !hasValue && action != "remove" {
 				p.config.invalid(action+".headers", nil, "a list of NAME:VALUE")
 			}
+
 			s := step{action, strings.TrimSpace(name), strings.TrimSpace(value)}
 			switch computed := strings.Contains(value, "$(") || isPlaceholder(value); {
 			case strings.EqualFold(s.name, "Host"):
@@ -85,7 +99,8 @@ func transformer(p *plugin) effect {
 			case action == "rename":
 				// Kong would overwrite the new header, so the backend may trust it.
 				p.note(different, "%s is not renamed to %s; both headers are removed instead", s.name, s.value)
-				steps, s.action = append(steps, step{action: "remove", name: s.value}), "remove"
+				steps = append(steps, step{action: "remove", name: s.value})
+				s.action = "remove"
 			case computed && action == "replace":
 				p.note(different, "%s is removed, because its new value is computed or is a placeholder", s.name)
 				s.action = "remove"
@@ -98,8 +113,10 @@ func transformer(p *plugin) effect {
 			steps = append(steps, s)
 		}
 	}
+
 	return effect{apply: func(pol *policy) {
-		pol.URI, pol.Host = cmp.Or(uri, pol.URI), cmp.Or(host, pol.Host)
+		pol.URI = cmp.Or(uri, pol.URI)
+		pol.Host = cmp.Or(host, pol.Host)
 		rules := pol.Request
 		if strings.HasPrefix(p.name, "response") {
 			rules = pol.Response
@@ -115,13 +132,16 @@ func (r headerRule) MarshalYAML() (any, error) {
 	if r.IfPresent.Set && r.IfPresent == r.IfAbsent {
 		return r.IfPresent.Text, nil
 	}
-	node, native := &yaml.Node{}, headerOperation{Remove: r.IfPresent.Remove}
+
+	node := &yaml.Node{}
+	native := headerOperation{Remove: r.IfPresent.Remove}
 	if r.IfPresent.Set {
 		native.IfPresent = &r.IfPresent.Text
 	}
 	if r.IfAbsent.Set {
 		native.IfAbsent = &r.IfAbsent.Text
 	}
+
 	err := node.Encode(native)
 	node.Style = yaml.FlowStyle
 	return node, err

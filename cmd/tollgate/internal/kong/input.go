@@ -32,10 +32,12 @@ func locate(text string) (*yaml.Node, error) {
 	if blocks == nil {
 		blocks = [][]string{{text, text}}
 	}
+
 	for _, block := range blocks {
 		if block[1] != text && !strings.Contains(block[1], versionKey) {
 			if fragment.MatchString(block[1]) {
-				return nil, errors.New("has a code block with only part of a Kong configuration: save the complete configuration as a YAML file")
+				return nil, errors.New("has a code block with only part of a Kong configuration: " +
+					"save the complete configuration as a YAML file")
 			}
 			continue
 		}
@@ -45,13 +47,16 @@ func locate(text string) (*yaml.Node, error) {
 		}
 		found = append(found, more...)
 	}
+
 	switch {
 	case len(found) > 1:
-		return nil, fmt.Errorf("contains %d Kong configurations: save each in a separate file, and join them with `deck file merge`", len(found))
+		return nil, fmt.Errorf("contains %d Kong configurations: save each in a separate file, "+
+			"and join them with `deck file merge`", len(found))
 	case len(found) == 1:
 		return found[0], nil
 	case strings.Contains(text, "apiVersion:") && strings.Contains(text, "kind:"):
-		return nil, errors.New("is a Kubernetes manifest without a declarative Kong file in it: export the running configuration with `deck gateway dump`")
+		return nil, errors.New("is a Kubernetes manifest without a declarative Kong file in it: " +
+			"export the running configuration with `deck gateway dump`")
 	}
 	return nil, errors.New("has no _format_version, so it is not a Kong file: `deck gateway dump` writes one")
 }
@@ -61,9 +66,11 @@ const maxEmbedding = 2
 
 func configsInText(text string, depth int) (found []*yaml.Node, err error) {
 	decoder := yaml.NewDecoder(strings.NewReader(text))
-	for fragments := 0; ; {
+	fragments := 0
+	for {
 		var document yaml.Node
-		switch err := decoder.Decode(&document); {
+		err := decoder.Decode(&document)
+		switch {
 		case errors.Is(err, io.EOF) && fragments > 0 && len(found) > 0:
 			return nil, errors.New("has several YAML documents, but Kong reads only one: join them with `deck file merge`")
 		case errors.Is(err, io.EOF):
@@ -73,10 +80,12 @@ func configsInText(text string, depth int) (found []*yaml.Node, err error) {
 		case err != nil:
 			return nil, fmt.Errorf("is neither YAML nor JSON: %w", err)
 		}
+
 		more, err := configsIn(&document, depth)
 		if err != nil {
 			return nil, err
 		}
+
 		// Skipping a document that isn't a Kubernetes object might lose plugins.
 		if root := document.Content[0]; more == nil && root.Kind != yaml.ScalarNode && !hasKey(root, "apiVersion") {
 			fragments++
@@ -118,9 +127,12 @@ var exactFields = []string{"key", "secret", "username", "custom_id", "group"}
 // Parsers disagree on these values, so we can't know which one Kong accepts.
 func respelled(n *yaml.Node) (list []string) {
 	for i, child := range n.Content {
-		if n.Kind == yaml.MappingNode && i%2 == 1 && slices.Contains(exactFields, n.Content[i-1].Value) && (child.Tag == "!!int" || child.Tag == "!!float" || child.Tag == "!!timestamp") {
+		isValue := n.Kind == yaml.MappingNode && i%2 == 1
+		isNumberOrDate := child.Tag == "!!int" || child.Tag == "!!float" || child.Tag == "!!timestamp"
+		if isValue && isNumberOrDate && slices.Contains(exactFields, n.Content[i-1].Value) {
 			if v, err := strconv.ParseInt(child.Value, 10, 64); err != nil || strconv.FormatInt(v, 10) != child.Value {
-				list = append(list, fmt.Sprintf("line %d: YAML reads this %s as a number or date, which changes its spelling; put it in quotes", child.Line, n.Content[i-1].Value))
+				list = append(list, fmt.Sprintf("line %d: YAML reads this %s as a number or date, which changes its spelling; "+
+					"put it in quotes", child.Line, n.Content[i-1].Value))
 			}
 		}
 		list = append(list, respelled(child)...)
@@ -134,8 +146,9 @@ const oddSpace = `[\x{a0}\x{2000}-\x{200b}\x{202f}\x{205f}\x{2060}\x{3000}]`
 
 var (
 	// misplacedSpace finds an odd space in the indentation, at the end of a line, or next to punctuation.
-	misplacedSpace = regexp.MustCompile(`(?m)(?:^[ \t-]*|[:,"'\[\]{}] *)(` + oddSpace + `)|(` + oddSpace + `) *(?:\r?$|[:#}\]])`)
-	oddKey         = regexp.MustCompile(`(^-?|:)` + oddSpace + `|` + oddSpace + `$`)
+	misplacedSpace = regexp.MustCompile(`(?m)(?:^[ \t-]*|[:,"'\[\]{}] *)(` + oddSpace + `)|(` + oddSpace +
+		`) *(?:\r?$|[:#}\]])`)
+	oddKey = regexp.MustCompile(`(^-?|:)` + oddSpace + `|` + oddSpace + `$`)
 )
 
 // withOddSpace adds the likely cause to an error about a file's syntax or structure, if that is an odd space.
@@ -147,12 +160,14 @@ func withOddSpace(err error, text []byte) error {
 		if m == nil || bytes.HasPrefix(bytes.TrimLeft(line, " \t"), []byte("#")) {
 			continue
 		}
+
 		r, _ := utf8.DecodeRune(slices.Concat(m[1], m[2]))
 		what := "an invisible Unicode space"
 		if r == '\u00a0' || r == '\u202f' {
 			what = "a no-break space"
 		}
-		return fmt.Errorf("%w\nLine %d has %s (%U), which YAML doesn't treat as a space: replace every such character with an ordinary space", err, n, what, r)
+		return fmt.Errorf("%w\nLine %d has %s (%U), which YAML doesn't treat as a space: "+
+			"replace every such character with an ordinary space", err, n, what, r)
 	}
 	return err
 }
@@ -161,7 +176,8 @@ func withOddSpace(err error, text []byte) error {
 // the field elsewhere.
 func hasOddKey(n *yaml.Node) bool {
 	for i, child := range n.Content {
-		if n.Kind == yaml.MappingNode && i%2 == 0 && oddKey.MatchString(child.Value) || hasOddKey(child) {
+		isKey := n.Kind == yaml.MappingNode && i%2 == 0
+		if (isKey && oddKey.MatchString(child.Value)) || hasOddKey(child) {
 			return true
 		}
 	}

@@ -70,17 +70,21 @@ func (f *file) hosts(r *router) []string {
 			}
 			everywhere = everywhere || !mountable(name)
 		}
+
 		everywhere = everywhere || len(m.hosts) == 0
 		if len(m.hosts) == 0 && f.opts.Hosts != nil {
-			f.report.add(different, "", "routes without hosts are only served at %s and at the hosts that other routes name", strings.Join(f.opts.Hosts, ", "))
+			f.report.add(different, "", "routes without hosts are only served at %s and at the hosts that other routes name",
+				strings.Join(f.opts.Hosts, ", "))
 		}
 	}
+
 	for _, h := range f.opts.Hosts {
 		hosts.add(strings.ToLower(h))
 	}
 	if everywhere && f.opts.Hosts == nil {
 		hosts.items = append(hosts.items, anyHost)
 	}
+
 	slices.Sort(hosts.items)
 	return hosts.items
 }
@@ -90,9 +94,11 @@ func newLayout(r *router, hosts []string, failed map[location]*closure) (*layout
 	for _, host := range hosts {
 		l.place(host)
 		if len(l.sites) > maxSites {
-			return nil, fmt.Errorf("needs more than %d URLs, because routes without hosts apply to every host: give the routes hosts, or split the file", maxSites)
+			return nil, fmt.Errorf("needs more than %d URLs, because routes without hosts apply to every host: "+
+				"give the routes hosts, or split the file", maxSites)
 		}
 	}
+
 	l.ordered = slices.SortedFunc(maps.Values(l.sites), func(a, b *site) int {
 		return cmp.Or(strings.Compare(a.host, b.host), strings.Compare(a.prefix, b.prefix))
 	})
@@ -101,6 +107,7 @@ func newLayout(r *router, hosts []string, failed map[location]*closure) (*layout
 			parent.children = append(parent.children, s)
 		}
 	}
+
 	for _, s := range slices.Backward(l.ordered) { // a parent must know what its children leave to it
 		l.divide(s)
 	}
@@ -133,45 +140,66 @@ func (l *layout) serving(host, path string) *site {
 	return s
 }
 
-// place creates a host's sites.
-func (l *layout) place(host string) {
-	type claim struct {
-		*matcher
-		pattern
-		prefix string
+// mount is one of a matcher's patterns, together with the prefix of the site that it asks for.
+type mount struct {
+	*matcher
+	pattern
+	prefix string
+}
+
+// order sorts the mounts whose prefixes have the same length. A plain path gives the site its name, and a tail never
+// does.
+func (m mount) order() int {
+	switch {
+	case m.tail:
+		return 2
+	case m.path.regex != nil:
+		return 1
 	}
-	var claims []claim
-	matchers := l.router.lookup(host, someText)
+	return 0
+}
+
+// mountsOf returns the matchers' mounts. Shorter prefixes come first, so that longer ones can join them.
+func mountsOf(matchers []*matcher) (mounts []mount) {
 	for _, m := range matchers {
 		for i, p := range m.path.patterns {
 			if i > 0 && p.slash && m.path.patterns[i-1].open() && len(p.segments)+1 == len(m.path.patterns[i-1].segments) {
 				continue // it only tells /a/ from /a, which needs no API
 			}
+
 			prefix := p.directory()
 			for !strings.HasPrefix(m.path.literal, prefix) { // such as /v1/0 for /v1.0
 				prefix = prefix[:strings.LastIndexByte(prefix, '/')]
 			}
-			claims = append(claims, claim{m, p, prefix})
+			mounts = append(mounts, mount{m, p, prefix})
 		}
 	}
-	// Shorter prefixes come first, so that longer ones can join them. Among equals, a prefix gives the site its
-	// name, and a tail never does.
-	order := func(c claim) int {
-		return slices.Index([]bool{!c.tail && c.path.regex == nil, !c.tail, true}, true)
-	}
-	slices.SortStableFunc(claims, func(a, b claim) int { return cmp.Or(len(a.prefix)-len(b.prefix), order(a)-order(b)) })
-	for _, c := range claims {
-		above := l.nearest(host, c.prefix)
-		if at := (location{host, c.prefix}); above == nil || above.location != at && !c.tail && !joins(c.matcher, above.owner) {
-			above = &site{location: at}
-			l.sites[at] = above
+
+	slices.SortStableFunc(mounts, func(a, b mount) int {
+		return cmp.Or(len(a.prefix)-len(b.prefix), a.order()-b.order())
+	})
+	return mounts
+}
+
+// place creates a host's sites.
+func (l *layout) place(host string) {
+	matchers := l.router.lookup(host, someText)
+	for _, m := range mountsOf(matchers) {
+		at := location{host, m.prefix}
+		s := l.nearest(host, m.prefix)
+		fits := s != nil && (s.location == at || m.tail || joins(m.matcher, s.owner))
+		if !fits {
+			s = &site{location: at}
+			l.sites[at] = s
 		}
-		if above.owner == nil && above.prefix == c.prefix && !c.tail {
-			above.owner = c.route
+		if s.owner == nil && s.prefix == m.prefix && !m.tail {
+			s.owner = m.route
 		}
 	}
+
 	for _, m := range matchers {
-		if s := l.nearest(host, m.path.literal[:max(strings.LastIndexByte(m.path.literal, '/'), 0)]); s != nil {
+		directory := m.path.literal[:max(strings.LastIndexByte(m.path.literal, '/'), 0)]
+		if s := l.nearest(host, directory); s != nil {
 			s.matchers = append(s.matchers, m)
 		}
 	}
@@ -180,7 +208,10 @@ func (l *layout) place(host string) {
 // joins reports whether a matcher belongs in the API of a route with a shorter prefix. Each prefix gets its own
 // API, unless that would split a counter.
 func joins(m *matcher, owner *route) bool {
-	if owner == nil || owner.policy == nil || m.route.policy == nil || owner.service != m.route.service || conflict(owner.policy, m.route.policy) != "" {
+	if owner == nil || owner.policy == nil || m.route.policy == nil {
+		return false
+	}
+	if owner.service != m.route.service || conflict(owner.policy, m.route.policy) != "" {
 		return false
 	}
 	return m.path.regex != nil || slices.ContainsFunc(m.route.policy.limiters, func(l *limiter) bool {

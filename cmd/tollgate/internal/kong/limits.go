@@ -20,12 +20,20 @@ type limiter struct {
 }
 
 // windows maps the fields of rate-limiting to native windows.
-var windows = [][2]string{{"second", "1s"}, {"minute", "minute"}, {"hour", "hour"}, {"day", "day"}, {"month", "month"}, {"year", "365d"}}
+var windows = []struct{ field, per string }{
+	{"second", "1s"},
+	{"minute", "minute"},
+	{"hour", "hour"},
+	{"day", "day"},
+	{"month", "month"},
+	{"year", "365d"},
+}
 
 func isLimiter(p *plugin) bool { return strings.HasPrefix(p.name, "rate-limiting") }
 
 func (f *file) rateLimiting(p *plugin) effect {
-	c, by := p.config, ""
+	c := p.config
+	by := ""
 	switch how := cmp.Or(c.text("limit_by"), c.text("identifier")); how {
 	case "service":
 	case "consumer", "ip":
@@ -39,28 +47,34 @@ func (f *file) rateLimiting(p *plugin) effect {
 	default:
 		return unconverted(p, "counts by "+how)
 	}
+
 	l := &limiter{plugin: p, global: slices.Contains(f.global, p)}
-	add := func(name string, most any, per string) {
-		if n := c.numberIn(name, most); n > 0 {
+	add := func(name string, value any, per string) {
+		if n := c.numberIn(name, value); n > 0 {
 			l.limits = tighten(l.limits, limit{Max: min(n, config.MaxQuota), Per: per, By: by})
-		} else if most != nil {
-			c.invalid(name, most, "at least 1")
+		} else if value != nil {
+			c.invalid(name, value, "at least 1")
 		}
 	}
+
 	for _, w := range windows {
-		add(w[0], c.get(w[0]), w[1])
+		add(w.field, c.get(w.field), w.per)
 	}
 	if c.has("year") {
 		p.note(different, "the yearly window begins with the first request rather than on January 1")
 	}
-	values, sizes := c.list("limit"), c.list("window_size")
+
+	values := c.list("limit")
+	sizes := c.list("window_size")
 	if len(values) != len(sizes) {
 		c.invalid("window_size", sizes, "a list as long as limit")
 	}
 	for i := range min(len(values), len(sizes)) {
 		add("limit", values[i], seconds(c.numberIn("window_size", sizes[i])))
 	}
-	f.report.add(different, "", "limits are counted exactly across all nodes, and are reported in the RateLimit and RateLimit-Policy headers rather than X-RateLimit-*")
+
+	f.report.add(different, "", "limits are counted exactly across all nodes, "+
+		"and are reported in the RateLimit and RateLimit-Policy headers rather than X-RateLimit-*")
 	return effect{limiter: l, apply: func(pol *policy) { pol.limiters = append(pol.limiters, l) }}
 }
 
@@ -103,7 +117,8 @@ func reportSplitLimits(documents []*document, rep *report) {
 		service string
 	}
 	var order []*limiter
-	copies, factors := map[kongCounter]int{}, map[*limiter]int{}
+	copies := map[kongCounter]int{}
+	factors := map[*limiter]int{}
 	for _, d := range documents {
 		for _, l := range d.counted {
 			counter := kongCounter{limiter: l}
@@ -117,9 +132,11 @@ func reportSplitLimits(documents []*document, rep *report) {
 			factors[l] = max(factors[l], copies[counter])
 		}
 	}
+
 	for _, l := range order {
 		if n := factors[l]; n > 1 {
-			rep.add(different, l.subject, "each API or route that has this limit counts separately, whereas Kong counts them together, "+
+			rep.add(different, l.subject, "each API or route that has this limit counts separately, "+
+				"whereas Kong counts them together, "+
 				"so it becomes looser by a factor of %d: a client can send up to %[1]d times as many requests", n)
 		}
 	}
@@ -136,132 +153,161 @@ type plan struct {
 // readPlans handles the plugins of consumers and groups. Limits become plans, and any other plugin that might
 // reject or change a request suspends the consumer.
 func (f *file) readPlans() {
-	known, names := map[string]*plan{}, map[string]bool{}
+	known := map[string]*plan{}
+	names := map[string]bool{}
 	for _, g := range f.groups { // these names become plans without limits
 		names[g.text("name")] = !slices.ContainsFunc(g.plugins, isLimiter)
 	}
+
 	for _, c := range f.consumers {
-		own := f.planOf(c)
-		if own.limits == nil {
-			if len(c.groups) > 0 && catalog.PlanFault(c.groups[0].text("name")) == "" && !slices.ContainsFunc(c.groups[0].plugins, isLimiter) {
+		p := f.planOf(c)
+		if p.limits == nil {
+			if len(c.groups) > 0 && catalog.PlanFault(c.groups[0].text("name")) == "" &&
+				!slices.ContainsFunc(c.groups[0].plugins, isLimiter) {
 				c.plan = c.groups[0].text("name")
 			}
 			continue
 		}
+
 		if len(c.tokens) > 0 {
 			c.tokens = nil
-			c.note(lockedOut, "its JWT credentials are left out, because its limits can only be enforced for API keys. Give it an API key")
+			c.note(lockedOut, "its JWT credentials are left out, because its limits can only be enforced for API keys. "+
+				"Give it an API key")
 		}
-		key := fmt.Sprint(own.replaces, own.limits)
+
+		key := fmt.Sprint(p.replaces, p.limits)
 		if known[key] == nil {
 			if len(f.plans) == quota.MaxPlans {
 				c.suspend("its limits would need more than %d plans. Give several consumers the same limits", quota.MaxPlans)
 				continue
 			}
-			for n := len(f.plans); catalog.PlanFault(own.name) != "" || names[own.name]; n++ {
-				own.name = fmt.Sprintf("plan-%d", n+1)
+			for n := len(f.plans); catalog.PlanFault(p.name) != "" || names[p.name]; n++ {
+				p.name = fmt.Sprintf("plan-%d", n+1)
 			}
-			known[key], names[own.name], f.plans = own, true, append(f.plans, own)
+			known[key] = p
+			names[p.name] = true
+			f.plans = append(f.plans, p)
 		}
 		c.plan = known[key].name
 	}
 }
 
 func (f *file) planOf(c *consumer) *plan {
-	own := &plan{}
+	result := &plan{}
 	// use adds plugins, except for those that a more specific one with the same name overrides.
 	use := func(name string, plugins []*plugin, overridden []string) {
 		for _, p := range plugins {
 			switch e := f.effectOf(p); {
 			case slices.Contains(overridden, p.name):
 			case e.limiter != nil:
-				own.name = cmp.Or(own.name, name)
+				result.name = cmp.Or(result.name, name)
 				for _, l := range e.limiter.limits {
-					own.limits = tighten(own.limits, limit{Max: l.Max, Per: l.Per, By: "consumer"})
+					result.limits = tighten(result.limits, limit{Max: l.Max, Per: l.Per, By: "consumer"})
 					if l.By != "consumer" {
 						p.note(different, "counts per consumer")
 					}
 				}
 				if p.routes == nil && p.services == nil {
-					own.replaces = append(own.replaces, p.name)
+					result.replaces = append(result.replaces, p.name)
 				} else {
 					p.note(different, "applies to all of the consumer's requests, and can lower its other limits but not raise them")
 				}
 			case e.problem == "" && (e.apply == nil || p.name == "cors"):
 			default:
-				c.suspend("%s can't be applied to a single consumer, so the consumer is suspended. To admit it anyway, remove that plugin from the Kong file", p.name)
+				c.suspend("%s can't be applied to a single consumer, so the consumer is suspended. To admit it anyway, "+
+					"remove that plugin from the Kong file", p.name)
 			}
 		}
 	}
+
 	use("own-"+c.id, c.plugins, nil)
-	overridden := slices.Clone(own.replaces)
+	overridden := slices.Clone(result.replaces)
 	for _, g := range c.groups {
 		if fields := g.review(); fields != "" {
 			c.suspend("%s has %s, which is not converted and may restrict access. %s", g.subject, fields, removeIt)
 		}
 		use(g.text("name"), g.plugins, overridden)
 	}
-	return own
+	return result
 }
 
 // maxIn returns the limit for a window, which is config.MaxQuota if the list has none.
 func maxIn(list []limit, per string) int64 {
-	most := int64(config.MaxQuota)
+	lowest := int64(config.MaxQuota)
 	for _, l := range list {
 		if l.Per == per {
-			most = min(most, l.Max)
+			lowest = min(lowest, l.Max)
 		}
 	}
-	return most
+	return lowest
 }
 
 // product returns the product for the APIs that accept API keys. Its limits are Kong's global limits per
 // consumer, together with the windows that only plans have.
 func (f *file) product(apis []*document, rep *report) *product {
-	made := &product{Title: "Customers from Kong", Plans: map[string]productPlan{}}
+	result := &product{Title: "Customers from Kong", Plans: map[string]productPlan{}}
 	var shared []*limiter
 	for _, d := range apis {
-		made.APIs = append(made.APIs, d.name)
+		result.APIs = append(result.APIs, d.name)
 		for _, l := range d.inProduct {
 			if !slices.Contains(shared, l) {
-				shared, made.Limits = append(shared, l), tighten(made.Limits, l.limits...)
+				shared = append(shared, l)
+				result.Limits = tighten(result.Limits, l.limits...)
 			}
 		}
 	}
 	for _, p := range f.plans {
 		for _, l := range p.limits {
-			made.Limits = tighten(made.Limits, limit{Max: config.MaxQuota, Per: l.Per, By: l.By})
+			result.Limits = tighten(result.Limits, limit{Max: config.MaxQuota, Per: l.Per, By: l.By})
 		}
 	}
-	for i := range made.Limits {
-		l, lowest := &made.Limits[i], int64(config.MaxQuota)
-		for _, p := range f.plans {
-			most := maxIn(p.limits, l.Per)
-			lowest = min(lowest, most)
-			for _, global := range shared {
-				if !slices.Contains(p.replaces, global.name) {
-					most = min(most, maxIn(global.limits, l.Per))
-				}
-			}
-			if most != l.Max {
-				made.Plans[p.name] = productPlan{Limits: append(made.Plans[p.name].Limits, limit{Max: most, Per: l.Per})}
-			}
-		}
-		for _, d := range apis {
-			switch {
-			case l.Max == config.MaxQuota || slices.ContainsFunc(d.inProduct, func(g *limiter) bool { return maxIn(g.limits, l.Per) < config.MaxQuota }):
-			case lowest < config.MaxQuota && lowest < max(l.Max, maxIn(d.api.Limits, l.Per)):
-				rep.add(different, d.subject, "the product's limit per %s applies in addition to this service's, because exempting the service would also lift the lower limits of some consumers", l.Per)
-			default:
-				l.Except = append(l.Except, d.name)
-				if f.plans != nil {
-					rep.add(different, d.subject, "its own limit also applies to consumers with a plan, whereas Kong uses theirs instead")
-				}
-			}
-		}
+
+	for i := range result.Limits {
+		l := &result.Limits[i]
+		lowest := f.overrideInPlans(result.Plans, l, shared)
+		f.exemptAPIs(l, apis, lowest, rep)
 	}
+
 	for _, g := range f.grants {
-		made.Plans[g.name] = productPlan{made.Plans[g.base].Limits, g.scopes}
+		result.Plans[g.name] = productPlan{result.Plans[g.base].Limits, g.scopes}
 	}
-	return made
+	return result
+}
+
+// overrideInPlans adds a value for a product limit to each plan that needs a different one. It returns the lowest
+// value that any consumer or group sets for the limit's window.
+func (f *file) overrideInPlans(plans map[string]productPlan, l *limit, shared []*limiter) (lowest int64) {
+	lowest = config.MaxQuota
+	for _, p := range f.plans {
+		value := maxIn(p.limits, l.Per)
+		lowest = min(lowest, value)
+
+		for _, global := range shared {
+			if !slices.Contains(p.replaces, global.name) {
+				value = min(value, maxIn(global.limits, l.Per))
+			}
+		}
+		if value != l.Max {
+			plans[p.name] = productPlan{Limits: append(plans[p.name].Limits, limit{Max: value, Per: l.Per})}
+		}
+	}
+	return lowest
+}
+
+// exemptAPIs exempts the APIs that override a global limit in Kong, unless that would lift a plan's lower limit.
+func (f *file) exemptAPIs(l *limit, apis []*document, lowestInPlans int64, rep *report) {
+	hasWindow := func(global *limiter) bool { return maxIn(global.limits, l.Per) < config.MaxQuota }
+	for _, d := range apis {
+		switch {
+		case l.Max == config.MaxQuota || slices.ContainsFunc(d.inProduct, hasWindow):
+		case lowestInPlans < config.MaxQuota && lowestInPlans < max(l.Max, maxIn(d.api.Limits, l.Per)):
+			rep.add(different, d.subject, "the product's limit per %s applies in addition to this service's, "+
+				"because exempting the service would also lift the lower limits of some consumers", l.Per)
+		default:
+			l.Except = append(l.Except, d.name)
+			if f.plans != nil {
+				rep.add(different, d.subject, "its own limit also applies to consumers with a plan, whereas Kong uses theirs instead")
+			}
+		}
+	}
 }

@@ -29,11 +29,11 @@ func (f *file) object(subject string, v any, s schema, defaults map[string]any) 
 	return o
 }
 
-// merged returns base with the non-null values of own laid over it, record by record.
-func merged(base, own map[string]any) map[string]any {
+// merged returns base with the non-null values of overrides laid over it, record by record.
+func merged(base, overrides map[string]any) map[string]any {
 	all := map[string]any{}
 	maps.Copy(all, base)
-	for name, value := range own {
+	for name, value := range overrides {
 		inherited, _ := mappingOf(base[name])
 		if record, ok := mappingOf(value); ok && inherited != nil {
 			all[name] = merged(inherited, record)
@@ -127,7 +127,7 @@ func (o *object) has(name string) bool { return !isEmpty(o.get(name)) }
 func isEmpty(v any) bool {
 	list, isList := v.([]any)
 	record, isRecord := mappingOf(v)
-	return v == "" || isList && len(list) == 0 || isRecord && len(record) == 0
+	return v == "" || (isList && len(list) == 0) || (isRecord && len(record) == 0)
 }
 
 func (o *object) text(name string) string { return textOf(o.get(name)) }
@@ -235,7 +235,9 @@ func (ix index[T]) require(o *object, name string, reference any) []T {
 }
 
 // placeholders matches variables, vault references, templates and text such as <HOST>.
-var placeholders = regexp.MustCompile(`\{\{.*\}\}|\{vault://|^\$[A-Z_][A-Z0-9_]*$|[ /@]\$[A-Z_][A-Z0-9_]+\b|\$\{[A-Za-z_][^}]*\}|(^|[^?P])<[A-Za-z_][\w .-]*>`)
+var placeholders = regexp.MustCompile(`\{\{.*\}\}|\{vault://|` +
+	`^\$[A-Z_][A-Z0-9_]*$|[ /@]\$[A-Z_][A-Z0-9_]+\b|\$\{[A-Za-z_][^}]*\}|` +
+	`(^|[^?P])<[A-Za-z_][\w .-]*>`)
 
 // isPlaceholder reports whether text stands in for a value that is not in the file.
 func isPlaceholder(text string) bool { return placeholders.MatchString(strings.TrimSpace(text)) }

@@ -29,7 +29,10 @@ func (p *pathMatcher) match(path string) (length int, ok bool) {
 	if p.regex == nil {
 		return len(p.literal), true
 	}
-	at := append(p.regex.FindStringIndex(path), -1, -1)
+	at := p.regex.FindStringIndex(path)
+	if at == nil {
+		return -1, false
+	}
 	return at[1], at[0] == 0
 }
 
@@ -70,6 +73,7 @@ func regexPath(expr string, unicodeClasses bool) *pathMatcher {
 	if p := compilePath(expr, unicodeClasses); p != nil && !(alternatives && unicodeClasses) {
 		return p
 	}
+
 	p := prefixPath("")
 	for i := min(len(expr), 1024) - 1; i > 0 && !alternatives; i-- {
 		// Cutting before a slash or a group keeps every quantifier with its operand.
@@ -91,18 +95,29 @@ func compilePath(expr string, unicodeClasses bool) *pathMatcher {
 	if unicodeClasses {
 		expr = widenClasses(expr)
 	}
+
 	tree, err := syntax.Parse(expr, syntax.Perl)
 	re, tooLarge := regexp.Compile("^(?:" + expr + ")")
 	if err != nil || tooLarge != nil {
 		return nil
 	}
-	p := &pathMatcher{regex: re, patterns: patternsOf(tree), program: prefixProgram(tree), segmentGroups: segmentGroups(tree)}
-	if wide, err := syntax.Parse(escapeOrClass.ReplaceAllStringFunc(expr, withReserved), syntax.Perl); err == nil && !wide.Equal(tree) {
+
+	p := &pathMatcher{
+		regex:         re,
+		patterns:      patternsOf(tree),
+		program:       prefixProgram(tree),
+		segmentGroups: segmentGroups(tree),
+	}
+
+	wide, err := syntax.Parse(escapeOrClass.ReplaceAllStringFunc(expr, withReserved), syntax.Perl)
+	if err == nil && !wide.Equal(tree) {
 		// Tollgate can't tell the two forms apart, so these paths get patterns of a lower rank, to be closed.
 		for _, q := range patternsOf(wide) {
-			p.selective, p.patterns = true, append(p.patterns, q.demoted())
+			p.selective = true
+			p.patterns = append(p.patterns, q.demoted())
 		}
 	}
+
 	if unanchored, err := regexp.Compile(strings.TrimPrefix(expr, "^")); err == nil {
 		p.literal, _ = unanchored.LiteralPrefix()
 	}
@@ -135,6 +150,7 @@ func widenClasses(expr string) string {
 // prefixProgram compiles an automaton that accepts every path whose beginning matches re.
 func prefixProgram(re *syntax.Regexp) *syntax.Prog {
 	rest := &syntax.Regexp{Op: syntax.OpStar, Sub: []*syntax.Regexp{{Op: syntax.OpAnyChar}}}
-	program, _ := syntax.Compile((&syntax.Regexp{Op: syntax.OpConcat, Sub: []*syntax.Regexp{re, rest}}).Simplify()) // never fails
+	whole := &syntax.Regexp{Op: syntax.OpConcat, Sub: []*syntax.Regexp{re, rest}}
+	program, _ := syntax.Compile(whole.Simplify()) // never fails
 	return program
 }

@@ -86,6 +86,7 @@ func (p pattern) program(prefix string) *syntax.Prog {
 	} else if p.slash || len(p.segments) == 0 {
 		expr += "/"
 	}
+
 	tree, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil { // it is too large, so it is not a valid native pattern either
 		tree = &syntax.Regexp{Op: syntax.OpNoMatch}
@@ -154,8 +155,12 @@ func cross(a, b [][]item) (all [][]item) {
 type item = *syntax.Regexp
 
 var (
-	slashItem, endItem, skipItem item = new(syntax.Regexp), new(syntax.Regexp), new(syntax.Regexp)
-	anyCharacter                 item = &syntax.Regexp{Op: syntax.OpAnyChar}
+	// slashItem matches a slash, endItem the end of the path, and skipItem any number of whole segments.
+	slashItem item = new(syntax.Regexp)
+	endItem   item = new(syntax.Regexp)
+	skipItem  item = new(syntax.Regexp)
+
+	anyCharacter item = &syntax.Regexp{Op: syntax.OpAnyChar}
 	// restItem matches anything, including slashes, and anyText does so within a segment.
 	restItem item = new(syntax.Regexp)
 	anyText  item = &syntax.Regexp{Op: syntax.OpStar, Sub: []item{anyCharacter}}
@@ -198,6 +203,7 @@ func expand(re *syntax.Regexp) (branches [][]item) {
 	case !crosses(re):
 		return [][]item{{re}}
 	}
+
 	switch re.Op {
 	case syntax.OpEndText:
 		return [][]item{{endItem}}
@@ -217,6 +223,7 @@ func expand(re *syntax.Regexp) (branches [][]item) {
 		}
 		return branches
 	}
+
 	if re.Op == syntax.OpStar && isClass(re.Sub[0]) {
 		return [][]item{{restItem}}
 	}
@@ -238,8 +245,10 @@ func patternsOf(re *syntax.Regexp) (list []pattern) {
 			items = items[:end]
 		}
 		for len(items) > 0 && items[len(items)-1] == restItem {
-			items, anchored = items[:len(items)-1], false
+			items = items[:len(items)-1]
+			anchored = false
 		}
+
 		branches := [][]item{nil}
 		for _, it := range items {
 			if it != restItem {
@@ -251,6 +260,7 @@ func patternsOf(re *syntax.Regexp) (list []pattern) {
 				break
 			}
 		}
+
 		for _, items := range branches {
 			list = append(list, patternsOfBranch(items, anchored)...)
 		}
@@ -267,16 +277,22 @@ func patternsOfBranch(items []item, anchored bool) (list []pattern) {
 			current = append(current, it)
 			continue
 		}
+
 		s := segmentOf(current)
-		if started == (s == segment{}) && (started || !s.matches("")) {
+		isEmpty := s == segment{}
+		doubleSlash := started && isEmpty
+		noLeadingSlash := !started && !isEmpty && !s.matches("")
+		if doubleSlash || noLeadingSlash {
 			return nil // a normalized path begins with a slash, and has no empty segments
 		}
+
 		current = nil
 		if started {
 			segments = append(segments, s)
 		}
 		started = true
 	}
+
 	with := func(more ...segment) []segment { return slices.Concat(segments, more) }
 	last := segmentOf(current)
 	if !started && (anchored || !last.matches("")) {
@@ -288,6 +304,7 @@ func patternsOfBranch(items []item, anchored bool) (list []pattern) {
 			return []pattern{{segments: with(anySegments)}, list[0]}
 		}
 	}
+
 	switch {
 	case last == segment{}:
 		return list
@@ -296,6 +313,7 @@ func patternsOfBranch(items []item, anchored bool) (list []pattern) {
 	case last == anySegment:
 		return []pattern{{segments: with(last, anySegments)}}
 	}
+
 	// The second pattern either excludes the first, or has another * and therefore ranks lower.
 	tail := segment{regex: "(?:" + last.expr() + ")[^/]*"}
 	if last.isLiteral() {
@@ -312,8 +330,10 @@ func segmentOf(items []item) segment {
 			return anySegments
 		}
 		literal = literal && it.Op == syntax.OpLiteral && it.Flags&syntax.FoldCase == 0
-		text, regex = text+string(it.Rune), regex+spell(it, false)
+		text += string(it.Rune)
+		regex += spell(it, false)
 	}
+
 	if literal && (text == "" || plainText.MatchString(text)) {
 		return segment{text: text}
 	}
@@ -323,10 +343,15 @@ func segmentOf(items []item) segment {
 // spell writes a part of a regular expression for use within a segment.
 func spell(re *syntax.Regexp, repeated bool) string {
 	loop := re.Op == syntax.OpStar || re.Op == syntax.OpPlus
-	text := strings.Join(mapped(re.Sub, func(sub item) string { return spell(sub, loop) }), map[syntax.Op]string{syntax.OpAlternate: "|"}[re.Op])
+	separator := ""
+	if re.Op == syntax.OpAlternate {
+		separator = "|"
+	}
+	text := strings.Join(mapped(re.Sub, func(sub item) string { return spell(sub, loop) }), separator)
 	if len(re.Sub) > 0 && re.Op != syntax.OpConcat && (len(re.Sub) > 1 || !isClass(re.Sub[0])) {
 		text = "(?:" + text + ")"
 	}
+
 	switch {
 	case isClass(re):
 		return spellClass(re, repeated)
@@ -336,8 +361,14 @@ func spell(re *syntax.Regexp, repeated bool) string {
 		return strings.Join(mapped(re.Rune, spellRune), "")
 	case re.Op == syntax.OpRepeat:
 		return text + strings.Replace(fmt.Sprintf("{%d,%d}", re.Min, re.Max), "-1", "", 1)
+	case re.Op == syntax.OpStar:
+		return text + "*"
+	case re.Op == syntax.OpPlus:
+		return text + "+"
+	case re.Op == syntax.OpQuest:
+		return text + "?"
 	}
-	return text + map[syntax.Op]string{syntax.OpStar: "*", syntax.OpPlus: "+", syntax.OpQuest: "?"}[re.Op]
+	return text
 }
 
 func isClass(re *syntax.Regexp) bool {
@@ -347,12 +378,15 @@ func isClass(re *syntax.Regexp) bool {
 // spellClass writes a class without the slash. Kong sees ?, # and % in their encoded form, and Tollgate sees
 // them decoded, so only a repeated class that accepts % matches them.
 func spellClass(re *syntax.Regexp, repeated bool) string {
-	negated, text := inClass(re, '€'), ""
+	negated := inClass(re, '€') // a class with such an unusual character is written as [^...]
+	text := ""
 	if (repeated && inClass(re, '%')) != negated {
 		text = "?#%"
 	}
+
 	for r := ' '; r <= '~'; r++ {
-		if first := r; inClass(re, r) != negated && !strings.ContainsRune("/?#%", r) {
+		if inClass(re, r) != negated && !strings.ContainsRune("/?#%", r) {
+			first := r
 			for isAlphanumeric(r) && isAlphanumeric(r+1) && inClass(re, r+1) != negated {
 				r++
 			}
@@ -365,6 +399,7 @@ func spellClass(re *syntax.Regexp, repeated bool) string {
 	if inClass(re, '٣') != negated {
 		text += `\pN`
 	}
+
 	if negated {
 		return "[^/" + text + "]"
 	}

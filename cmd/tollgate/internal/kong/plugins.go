@@ -50,7 +50,9 @@ func unconverted(p *plugin, what string) effect {
 	if configSchemas[p.name] == nil { // otherwise the flag would also drop the instances that work
 		remedy = "convert with --without " + p.name
 	}
-	return effect{problem: fmt.Sprintf("the %s plugin %s. Protect the backend in another way, and then %s", p.name, what, remedy)}
+	return effect{
+		problem: fmt.Sprintf("the %s plugin %s. Protect the backend in another way, and then %s", p.name, what, remedy),
+	}
 }
 
 // effectOf translates a plugin once, however many routes it applies to.
@@ -75,6 +77,7 @@ func (f *file) translate(p *plugin) effect {
 	if fields := cmp.Or(p.review(), p.config.review()); fields != "" {
 		return unconverted(p, "sets "+fields+", which has no equivalent")
 	}
+
 	switch p.name {
 	case "key-auth":
 		return keyAuth(p)
@@ -105,6 +108,7 @@ func (f *file) pluginsFor(r *route) (list []*plugin) {
 	if r.service != nil {
 		levels[1] = r.service.plugins
 	}
+
 	for _, plugins := range levels {
 		narrower := len(list)
 		for _, p := range plugins {
@@ -115,6 +119,7 @@ func (f *file) pluginsFor(r *route) (list []*plugin) {
 			}
 		}
 	}
+
 	// Their order matters if a transformer and its advanced version change the same header.
 	slices.SortStableFunc(list, func(a, b *plugin) int { return strings.Compare(b.name, a.name) })
 	return list
@@ -122,7 +127,13 @@ func (f *file) pluginsFor(r *route) (list []*plugin) {
 
 // decide sets a route's policy, or closes the route.
 func (f *file) decide(r *route) {
-	pol := &policy{HTTPSOnly: r.httpsOnly(), PreserveHost: r.flag("preserve_host"), Request: headerRules{}, Response: headerRules{}}
+	pol := &policy{
+		HTTPSOnly:    r.httpsOnly(),
+		PreserveHost: r.flag("preserve_host"),
+		Request:      headerRules{},
+		Response:     headerRules{},
+	}
+
 	var acl *plugin
 	for _, p := range f.pluginsFor(r) {
 		if e := f.effectOf(p); e.problem != "" {
@@ -137,6 +148,7 @@ func (f *file) decide(r *route) {
 	if acl != nil {
 		f.applyACL(r, pol, acl)
 	}
+
 	switch {
 	case pol.Respond != nil: // the backend doesn't matter
 	case r.service == nil:
@@ -147,12 +159,14 @@ func (f *file) decide(r *route) {
 	if r.closed != nil {
 		return
 	}
+
 	if pol.APIKey != nil || pol.JWT != nil {
 		pol.Request.hideIdentity(pol.APIKey == nil)
 	}
 	if r.grpcOnly() {
 		r.note(different, "requests that aren't gRPC are forwarded too; start the nodes with --h2c if clients don't use TLS")
 	}
+
 	text, _ := json.Marshal(pol) // it has only plain values
 	pol.id = fmt.Sprintf("%p %s", r.service, text)
 	for _, l := range pol.limiters {
@@ -163,16 +177,19 @@ func (f *file) decide(r *route) {
 
 func keyAuth(p *plugin) effect {
 	c := p.config
-	names, auth := c.texts("key_names"), &apiKeyAuth{Header: "none"}
-	if len(names) == 0 || !c.flag("key_in_header") && !c.flag("key_in_query") {
+	names := c.texts("key_names")
+	auth := &apiKeyAuth{Header: "none"}
+	if len(names) == 0 || (!c.flag("key_in_header") && !c.flag("key_in_query")) {
 		return unconverted(p, "reads the key from neither a header nor the query")
 	}
+
 	if c.flag("key_in_header") {
 		auth.Header = names[0]
 	}
 	if c.flag("key_in_query") {
 		auth.Query = names[0]
 	}
+
 	if len(names) > 1 {
 		p.note(different, "the API key is only read from %s, not from %s", names[0], strings.Join(names[1:], " or "))
 	}
@@ -185,7 +202,8 @@ func keyAuth(p *plugin) effect {
 
 // jwt turns the consumers' public keys into providers, or uses their only shared secret.
 func (f *file) jwt(p *plugin) effect {
-	c, auth := p.config, &jwtAuth{ClockSkew: "0s"}
+	c := p.config
+	auth := &jwtAuth{ClockSkew: "0s"}
 	switch headers, cookies := c.texts("header_names"), c.texts("cookie_names"); {
 	case slices.ContainsFunc(headers, func(h string) bool { return strings.EqualFold(h, "authorization") }):
 	case len(headers) > 0:
@@ -195,13 +213,14 @@ func (f *file) jwt(p *plugin) effect {
 	default:
 		return unconverted(p, "reads the token only from the query")
 	}
+
 	var secrets []*object
-	for _, who := range f.consumers {
-		for _, k := range who.tokens {
+	for _, holder := range f.consumers {
+		for _, k := range holder.tokens {
 			switch issuer, public := k.text("key"), k.text("rsa_public_key"); {
-			case who.suspended:
+			case holder.suspended:
 			case issuer == "" || isPlaceholder(issuer) || isPlaceholder(public):
-				return effect{problem: "a JWT credential of " + who.subject + " is incomplete: " + fillIn}
+				return effect{problem: "a JWT credential of " + holder.subject + " is incomplete: " + fillIn}
 			case strings.HasPrefix(k.text("algorithm"), "HS"):
 				secrets = append(secrets, k)
 			default:
@@ -209,44 +228,67 @@ func (f *file) jwt(p *plugin) effect {
 			}
 		}
 	}
+
 	switch {
 	case len(secrets)+len(auth.Providers) == 0:
 		return effect{problem: "the jwt plugin has no usable credentials in the file. Add the consumers' jwt_secrets"}
-	case len(secrets) > 1 || len(secrets) == 1 && auth.Providers != nil:
+	case len(secrets) > 1 || (len(secrets) == 1 && auth.Providers != nil):
 		return unconverted(p, "has a shared secret next to other credentials, but an API can have only one")
 	case len(secrets) == 1:
-		k := secrets[0]
-		auth.Issuer, auth.SecretKey = k.text("key"), k.text("secret")
-		if auth.SecretKey == "" || isPlaceholder(auth.SecretKey) {
-			return effect{problem: "the JWT secret is not in the file: " + fillIn}
-		}
-		if c.flag("secret_is_base64") {
-			raw, err := base64.RawURLEncoding.DecodeString(strings.NewReplacer("+", "-", "/", "_", "=", "").Replace(auth.SecretKey))
-			auth.SecretKey = string(raw)
-			if err != nil || !utf8.Valid(raw) {
-				return unconverted(p, "has a binary secret")
-			}
-		}
-		if k.text("algorithm") != "HS256" {
-			return unconverted(p, "uses "+k.text("algorithm")+", but Tollgate only supports HS256 with a shared secret")
+		problem := auth.setSecret(p, secrets[0])
+		if problem != "" {
+			return effect{problem: problem}
 		}
 	}
+
 	p.note(different, "tokens need an exp claim and are only read from %s, and the backend receives no consumer headers",
 		cmp.Or(auth.Header, auth.Cookie, "Authorization"))
 	return effect{apply: func(pol *policy) { pol.JWT = auth }}
 }
 
-func ipRestriction(p *plugin) effect {
-	allow, deny := p.config.texts("allow", "whitelist"), p.config.texts("deny", "blacklist")
-	if (len(allow) > 0) == (len(deny) > 0) {
-		return effect{problem: "the ip-restriction plugin has both allow and deny, or neither, but an API takes exactly one list. Write the addresses as one of the two"}
+// setSecret copies a credential's shared secret. It returns the reason to close the plugin's routes, if there is one.
+func (a *jwtAuth) setSecret(p *plugin, credential *object) (problem string) {
+	a.Issuer = credential.text("key")
+	a.SecretKey = credential.text("secret")
+	if a.SecretKey == "" || isPlaceholder(a.SecretKey) {
+		return "the JWT secret is not in the file: " + fillIn
 	}
-	p.note(notes, "if the nodes run behind a load balancer, set --trusted-proxies")
-	return effect{apply: func(pol *policy) { pol.AllowIPs, pol.DenyIPs = allow, deny }}
+
+	if p.config.flag("secret_is_base64") {
+		urlSafe := strings.NewReplacer("+", "-", "/", "_", "=", "").Replace(a.SecretKey)
+		raw, err := base64.RawURLEncoding.DecodeString(urlSafe)
+		a.SecretKey = string(raw)
+		if err != nil || !utf8.Valid(raw) {
+			return unconverted(p, "has a binary secret").problem
+		}
+	}
+
+	if algorithm := credential.text("algorithm"); algorithm != "HS256" {
+		return unconverted(p, "uses "+algorithm+", but Tollgate only supports HS256 with a shared secret").problem
+	}
+	return ""
 }
 
+func ipRestriction(p *plugin) effect {
+	allow := p.config.texts("allow", "whitelist")
+	deny := p.config.texts("deny", "blacklist")
+	if (len(allow) > 0) == (len(deny) > 0) {
+		return effect{
+			problem: "the ip-restriction plugin has both allow and deny, or neither, but an API takes exactly one list. " +
+				"Write the addresses as one of the two",
+		}
+	}
+	p.note(notes, "if the nodes run behind a load balancer, set --trusted-proxies")
+	return effect{apply: func(pol *policy) {
+		pol.AllowIPs = allow
+		pol.DenyIPs = deny
+	}}
+}
+
+var sizeUnits = map[string]int64{"bytes": 1, "kilobytes": 1 << 10, "megabytes": 1 << 20}
+
 func sizeLimiting(p *plugin) effect {
-	unit := map[string]int64{"bytes": 1, "kilobytes": 1 << 10, "megabytes": 1 << 20}[p.config.text("size_unit")]
+	unit := sizeUnits[p.config.text("size_unit")]
 	if unit == 0 {
 		p.config.invalid("size_unit", p.config.get("size_unit"), "bytes, kilobytes or megabytes")
 	}
@@ -255,18 +297,24 @@ func sizeLimiting(p *plugin) effect {
 }
 
 // defaultMessages holds the messages that request-termination sends if it has none.
-var defaultMessages = map[int64]string{401: "Unauthorized", 404: "Not found", 405: "Method not allowed", 500: "An unexpected error occurred",
-	502: "Bad Gateway", 503: "Service unavailable"}
+var defaultMessages = map[int64]string{
+	401: "Unauthorized",
+	404: "Not found",
+	405: "Method not allowed",
+	500: "An unexpected error occurred",
+	502: "Bad Gateway",
+	503: "Service unavailable",
+}
 
 func termination(p *plugin) effect {
 	c := p.config
-	made := &response{Status: c.number("status_code"), Body: c.text("body")}
-	if message := cmp.Or(c.text("message"), defaultMessages[made.Status]); made.Body == "" && message != "" {
+	resp := &response{Status: c.number("status_code"), Body: c.text("body")}
+	if message := cmp.Or(c.text("message"), defaultMessages[resp.Status]); resp.Body == "" && message != "" {
 		text, _ := json.Marshal(map[string]string{"message": message})
-		made.Body = string(text)
+		resp.Body = string(text)
 	}
-	if made.Body != "" {
-		made.Headers = map[string]string{"Content-Type": cmp.Or(c.text("content_type"), "application/json; charset=utf-8")}
+	if resp.Body != "" {
+		resp.Headers = map[string]string{"Content-Type": cmp.Or(c.text("content_type"), "application/json; charset=utf-8")}
 	}
-	return effect{apply: func(pol *policy) { pol.Respond = made }}
+	return effect{apply: func(pol *policy) { pol.Respond = resp }}
 }

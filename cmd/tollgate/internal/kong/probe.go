@@ -1,6 +1,7 @@
 package kong
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"regexp/syntax"
@@ -51,6 +52,7 @@ func (e *explorer) follow(list []thread, t thread, context syntax.EmptyOp) []thr
 		return list
 	}
 	e.seen[t.program][t.pc] = e.round
+
 	inst := &e.programs[t.program].Inst[t.pc]
 	switch inst.Op {
 	case syntax.InstFail:
@@ -74,7 +76,8 @@ func (e *explorer) step(threads []thread, l letter) []thread {
 		var next []thread
 		e.round++
 		for _, t := range threads {
-			inst, c := &e.programs[t.program].Inst[t.pc], r
+			inst := &e.programs[t.program].Inst[t.pc]
+			c := r
 			if int(t.program) >= e.kong {
 				c = l.decoded
 				if i > 0 {
@@ -82,6 +85,7 @@ func (e *explorer) step(threads []thread, l letter) []thread {
 					continue
 				}
 			}
+
 			if inst.Op >= syntax.InstRune && inst.MatchRune(c) {
 				next = e.follow(next, thread{t.program, inst.Out}, 0)
 			}
@@ -106,7 +110,10 @@ func (e *explorer) accepting(threads []thread) (programs []thread) {
 
 // fingerprint identifies a set of threads, together with the last segment if that is empty or only dots.
 func fingerprint(threads []thread, path string) string {
-	slices.SortFunc(threads, func(a, b thread) int { return (int(a.program)-int(b.program))<<32 + int(a.pc) - int(b.pc) })
+	slices.SortFunc(threads, func(a, b thread) int {
+		return cmp.Or(cmp.Compare(a.program, b.program), cmp.Compare(a.pc, b.pc))
+	})
+
 	key := []byte{'x'}
 	if last := path[strings.LastIndexByte(path, '/')+1:]; last == "" || last == "." || last == ".." {
 		key[0] = byte(len(last))
@@ -123,52 +130,75 @@ type probe struct {
 	patterns []int
 }
 
+// newProbe returns the probe for a path, given the programs that accept it.
+func (e *explorer) newProbe(path string, accepting []thread) probe {
+	p := probe{path: path}
+	for _, t := range accepting {
+		if int(t.program) >= e.kong {
+			p.patterns = append(p.patterns, int(t.program)-e.kong)
+		}
+	}
+	return p
+}
+
+// appendLetters extends an alphabet with the non-ASCII characters that a program matches literally.
+func appendLetters(letters []letter, p *syntax.Prog) []letter {
+	for _, inst := range p.Inst {
+		if len(inst.Rune) == 1 && inst.Rune[0] > unicode.MaxASCII && unicode.IsPrint(inst.Rune[0]) {
+			l := letter{string(inst.Rune), inst.Rune[0]}
+			if !slices.Contains(letters, l) {
+				letters = append(letters, l)
+			}
+		}
+	}
+	return letters
+}
+
 // explore returns the probes below a prefix, except for paths that skip rejects, and everything below those. It
 // returns false if the automata are too complex to explore in time proportional to their size.
-func explore(prefix string, letters []letter, kong, native []*syntax.Prog, skip func(path string) bool) (probes []probe, ok bool) {
+func explore(
+	prefix string, letters []letter, kong, native []*syntax.Prog, skip func(path string) bool,
+) (probes []probe, ok bool) {
 	e := &explorer{programs: slices.Concat(kong, native), kong: len(kong), round: 1}
 	budget := 5_000
 	var threads []thread
 	for i, p := range e.programs {
-		e.seen, budget = append(e.seen, make([]int, len(p.Inst))), budget+10*len(p.Inst)
+		e.seen = append(e.seen, make([]int, len(p.Inst)))
+		budget = budget + 10*len(p.Inst)
 		threads = e.follow(threads, thread{uint32(i), uint32(p.Start)}, syntax.EmptyBeginText)
-		for _, inst := range p.Inst {
-			if len(inst.Rune) == 1 && inst.Rune[0] > unicode.MaxASCII && unicode.IsPrint(inst.Rune[0]) {
-				if l := (letter{string(inst.Rune), inst.Rune[0]}); !slices.Contains(letters, l) {
-					letters = append(letters, l)
-				}
-			}
-		}
+		letters = appendLetters(letters, p)
 	}
 	for _, r := range prefix + "/" {
 		threads = e.step(threads, letter{string(r), r})
 	}
+
+	// Search breadth-first, so that each combination of matches gets its shortest path.
 	type state struct {
 		path    string
 		threads []thread
 	}
 	queue := []state{{prefix + "/", threads}}
-	visited, found := map[string]bool{}, map[string]bool{}
+	visited := map[string]bool{}
+	found := map[string]bool{}
 	for ; len(queue) > 0 && len(visited) < budget; queue = queue[1:] {
 		s := queue[0]
 		dots := strings.HasSuffix(s.path, "/.") || strings.HasSuffix(s.path, "/..") // Tollgate rejects such segments
-		if accepting := e.accepting(s.threads); !dots && !skip(s.path) {
+		accepting := e.accepting(s.threads)
+		if !dots && !skip(s.path) {
 			if key := fingerprint(accepting, s.path); !found[key] {
-				found[key], probes = true, append(probes, probe{path: s.path})
-				for _, t := range accepting {
-					if int(t.program) >= e.kong {
-						probes[len(probes)-1].patterns = append(probes[len(probes)-1].patterns, int(t.program)-e.kong)
-					}
-				}
+				found[key] = true
+				probes = append(probes, e.newProbe(s.path, accepting))
 			}
 		}
+
 		for _, l := range letters {
 			if l.decoded == '/' && (dots || strings.HasSuffix(s.path, "/") || skip(s.path+"/")) {
 				continue
 			}
 			next := state{s.path + l.normalized, e.step(s.threads, l)}
 			if key := fingerprint(next.threads, next.path); !visited[key] {
-				visited[key], queue = true, append(queue, next)
+				visited[key] = true
+				queue = append(queue, next)
 			}
 		}
 	}

@@ -38,16 +38,17 @@ type closure struct {
 // set is a list without duplicates.
 type set struct {
 	items []string
-	has   map[string]bool
+	seen  map[string]bool
 }
 
 func (s *set) add(items ...string) {
 	for _, item := range items {
-		if s.has == nil {
-			s.has = map[string]bool{}
+		if s.seen == nil {
+			s.seen = map[string]bool{}
 		}
-		if item != "" && !s.has[item] {
-			s.has[item], s.items = true, append(s.items, item)
+		if item != "" && !s.seen[item] {
+			s.seen[item] = true
+			s.items = append(s.items, item)
 		}
 	}
 }
@@ -83,7 +84,8 @@ func (r *report) add(s section, subject, format string, args ...any) *entry {
 	e := r.byText[text]
 	if e == nil {
 		e = &entry{text: text}
-		r.byText[text], r.entries[s] = e, append(r.entries[s], e)
+		r.byText[text] = e
+		r.entries[s] = append(r.entries[s], e)
 	}
 	e.subjects.add(subject)
 	return e
@@ -103,34 +105,42 @@ func (r *report) close(c *closure, url string, excess []string) {
 func (r *report) String() string {
 	var lines []string
 	for s, entries := range r.entries {
-		if len(entries) > 0 {
-			lines = append(lines, titles[s]+":")
+		if len(entries) == 0 {
+			continue
 		}
+
+		lines = append(lines, titles[s]+":")
 		for _, e := range entries {
-			text := e.text + "."
-			if len(e.subjects.items) > 0 {
-				text = e.subjects.String() + ": " + text
-			}
-			if section(s) == closedURLs { // list every URL, since this is the section to act on
-				for _, url := range slices.Sorted(slices.Values(e.urls.items)) {
-					lines = append(lines, "- "+url)
-				}
-				lines = append(lines, "    "+text)
-			} else {
-				lines = append(lines, "- "+text)
-				if len(e.urls.items) > 0 {
-					lines = append(lines, "    This affects "+e.urls.String())
-				}
-			}
-			if len(e.excess.items) > 0 {
-				lines = append(lines, "    Because the URLs can't be separated exactly, this also closes some of "+e.excess.String()+".")
-			}
+			lines = e.appendLines(lines, section(s))
 		}
-		if len(entries) > 0 {
-			lines = append(lines, "")
-		}
+		lines = append(lines, "")
 	}
 	return strings.Join(mapped(lines, printable), "\n")
+}
+
+// appendLines formats an entry for a section.
+func (e *entry) appendLines(lines []string, s section) []string {
+	text := e.text + "."
+	if len(e.subjects.items) > 0 {
+		text = e.subjects.String() + ": " + text
+	}
+
+	if s == closedURLs { // list every URL, since this is the section to act on
+		for _, url := range slices.Sorted(slices.Values(e.urls.items)) {
+			lines = append(lines, "- "+url)
+		}
+		lines = append(lines, "    "+text)
+	} else {
+		lines = append(lines, "- "+text)
+		if len(e.urls.items) > 0 {
+			lines = append(lines, "    This affects "+e.urls.String())
+		}
+	}
+
+	if len(e.excess.items) > 0 {
+		lines = append(lines, "    Because the URLs can't be separated exactly, this also closes some of "+e.excess.String()+".")
+	}
+	return lines
 }
 
 // printable escapes control characters, so that a name in the Kong file can't forge lines or drive the terminal.

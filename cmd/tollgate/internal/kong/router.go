@@ -27,8 +27,7 @@ type matcher struct {
 	path           *pathMatcher
 	// condition, if set, names something else that the request must satisfy.
 	condition string
-	// rank is Kong's priority. The highest wins.
-	rank [6]int64
+	rank      rank
 }
 
 // certainty says whether a matcher accepts a request.
@@ -50,11 +49,14 @@ func (m *matcher) onHost(host string) (c certainty) {
 	if len(m.hosts) == 0 {
 		return yes
 	}
+
 	for _, h := range m.hosts {
-		name, matched := withoutPort(h), yes
+		name := withoutPort(h)
+		matched := yes
 		if name != h {
 			matched = onPort
 		}
+
 		suffix, leading := strings.CutPrefix(name, "*")
 		prefix, trailing := strings.CutSuffix(name, "*")
 		switch {
@@ -83,37 +85,52 @@ func mountable(host string) bool {
 // legacyLiteral matches the paths that formats before 3.0 don't treat as regular expressions.
 var legacyLiteral = regexp.MustCompile(`^[a-zA-Z0-9.\-_~/%]*$`)
 
-func (f *file) matchersOf(r *route) (list []*matcher) {
-	if r.has("expression") {
-		return parseExpression(expressionToken.FindAllString(r.text("expression"), -1), matcher{route: r, rank: [6]int64{1, r.number("priority")}})
-	}
+// commonMatcher returns a matcher with what all of a traditional route's paths have in common.
+func (r *route) commonMatcher() matcher {
 	common := matcher{route: r}
 	for _, h := range r.texts("hosts") {
-		common.hosts = append(common.hosts, strings.ToLower(h))
 		if isPlaceholder(h) {
 			r.close("its host %s is a placeholder: %s", h, fillIn)
-			common.hosts[len(common.hosts)-1] = h
+		} else {
+			h = strings.ToLower(h)
 		}
+		common.hosts = append(common.hosts, h)
 	}
+
 	for _, m := range r.texts("methods") {
 		common.methods = append(common.methods, strings.ToUpper(m))
 		if isPlaceholder(m) {
 			r.invalid("methods", m, "an HTTP method")
 		}
 	}
+
 	for _, name := range []string{"headers", "snis", "sources", "destinations"} {
 		if r.has(name) {
 			common.condition = name
 		}
 	}
+	return common
+}
+
+func (f *file) matchersOf(r *route) (list []*matcher) {
+	if r.has("expression") {
+		tokens := expressionToken.FindAllString(r.text("expression"), -1)
+		return parseExpression(tokens, matcher{route: r, rank: rank{tier: expressionTier, priority: r.number("priority")}})
+	}
+
+	common := r.commonMatcher()
 	paths := r.texts("paths")
 	if len(paths) == 0 {
 		paths = []string{""}
 	}
+
 	for _, text := range paths {
 		m := common
 		expr, isRegex := strings.CutPrefix(text, "~")
-		isRegex = isRegex || f.legacy && !legacyLiteral.MatchString(text)
+		if f.legacy && !legacyLiteral.MatchString(text) {
+			isRegex = true
+		}
+
 		switch {
 		case isPlaceholder(text):
 			r.close("its path %s is a placeholder: %s", text, fillIn)
@@ -132,11 +149,13 @@ func (f *file) matchersOf(r *route) (list []*matcher) {
 				r.note(notes, "the path %s matches only itself, as in Kong, because it doesn't begin with ~", text)
 			}
 		}
-		m.rank = f.rank(r, text, isRegex)
+
+		m.rank = f.rankOf(r, text, isRegex)
 		list = append(list, &m)
 		if isRegex && !f.legacy && r.number("regex_priority") < 0 {
 			overflowed := m // Kong 3 may turn it into the highest priority
-			overflowed.rank, overflowed.condition = [6]int64{2}, "a negative regex_priority"
+			overflowed.rank = rank{tier: overflowTier}
+			overflowed.condition = "a negative regex_priority"
 			list = append(list, &overflowed)
 		}
 	}
@@ -145,54 +164,25 @@ func (f *file) matchersOf(r *route) (list []*matcher) {
 
 var emptyOrDots = regexp.MustCompile(`//|/\.\.?(/|$)`)
 
-func (f *file) rank(r *route, path string, isRegex bool) [6]int64 {
-	bit := func(b bool) int64 { return map[bool]int64{true: 1}[b] }
-	var weight, category int64
-	for _, name := range []string{"hosts", "headers", "paths", "methods", "snis", "sources", "destinations"} {
-		weight, category = weight+bit(r.has(name)), category<<1|bit(r.has(name))
-	}
-	wildcards := slices.DeleteFunc(r.texts("hosts"), func(h string) bool { return !strings.Contains(h, "*") })
-	plainHosts := bit(r.get("hosts") != nil && len(wildcards) == 0)
-	headers, _ := mappingOf(r.get("headers"))
-	specificity := int64(len(path))
-	if isRegex {
-		specificity = r.number("regex_priority")
-	}
-	if !f.legacy {
-		return [6]int64{0, weight, plainHosts, int64(len(headers)), bit(isRegex), specificity}
-	}
-	wildcardPort := bit(slices.ContainsFunc(wildcards, func(h string) bool { return withoutPort(h) != h }))
-	return [6]int64{0, weight<<8 | category, wildcardPort<<2 | plainHosts<<1 | bit(isRegex), int64(len(headers)), specificity, -r.number("created_at")}
-}
-
 // router finds matchers by host and by the literal text with which their paths begin.
 type router struct {
 	all    []*matcher
 	legacy bool
-	index  map[[2]string][]*matcher
+	index  map[indexKey][]*matcher
 }
+
+type indexKey struct{ host, literal string }
 
 // These keys of the index find all matchers with a leading wildcard, and those with any text.
 const someWildcard, someText = "*", "\x00"
 
 func (f *file) newRouter() *router {
-	r := &router{legacy: f.legacy, index: map[[2]string][]*matcher{}}
+	r := &router{legacy: f.legacy, index: map[indexKey][]*matcher{}}
 	for _, route := range f.routes {
 		for _, m := range f.matchersOf(route) {
 			r.all = append(r.all, m)
-			var keys set
-			for _, h := range m.hosts {
-				h = withoutPort(h)
-				if mountable(h) && h[0] == '*' {
-					keys.add(someWildcard)
-				}
-				keys.add(h)
-			}
-			if len(m.hosts) == 0 || slices.ContainsFunc(keys.items, func(h string) bool { return h != someWildcard && !mountable(h) }) {
-				keys.items = []string{anyHost}
-			}
-			for _, k := range keys.items {
-				for _, key := range [][2]string{{k, m.path.literal}, {k, someText}} {
+			for _, host := range m.indexHosts() {
+				for _, key := range []indexKey{{host, m.path.literal}, {host, someText}} {
 					r.index[key] = append(r.index[key], m)
 				}
 			}
@@ -201,15 +191,34 @@ func (f *file) newRouter() *router {
 	return r
 }
 
+// indexHosts returns the hosts under which the router's index lists a matcher.
+func (m *matcher) indexHosts() []string {
+	var hosts set
+	for _, h := range m.hosts {
+		h = withoutPort(h)
+		if mountable(h) && h[0] == '*' {
+			hosts.add(someWildcard)
+		}
+		hosts.add(h)
+	}
+
+	unmountable := func(h string) bool { return h != someWildcard && !mountable(h) }
+	if len(m.hosts) == 0 || slices.ContainsFunc(hosts.items, unmountable) {
+		return []string{anyHost}
+	}
+	return hosts.items
+}
+
 // collect returns the matchers in the given lists that might accept a host, by descending rank.
 func collect(host string, lists ...[]*matcher) (found []*matcher) {
 	seen := map[*matcher]bool{}
 	for _, m := range slices.Concat(lists...) {
 		if !seen[m] && m.onHost(host) != no {
-			seen[m], found = true, append(found, m)
+			seen[m] = true
+			found = append(found, m)
 		}
 	}
-	slices.SortStableFunc(found, func(a, b *matcher) int { return slices.Compare(b.rank[:], a.rank[:]) })
+	slices.SortStableFunc(found, func(a, b *matcher) int { return b.rank.compare(a.rank) })
 	return found
 }
 
@@ -221,10 +230,11 @@ func (r *router) lookup(host string, texts ...string) []*matcher {
 			keys = append(keys, "*"+host[i:])
 		}
 	}
+
 	var lists [][]*matcher
 	for _, k := range keys {
 		for _, text := range texts {
-			if list := r.index[[2]string{k, text}]; list != nil {
+			if list := r.index[indexKey{k, text}]; list != nil {
 				lists = append(lists, list)
 			}
 		}
@@ -257,14 +267,18 @@ func (r *router) hits(host, path string) (list []hit) {
 		if m.condition != "" || m.path.unsupported != "" {
 			c = maybe
 		}
-		if matched, ok := m.path.match(path); ok {
-			list = append(list, hit{m, c, matched, r.upstreamPath(m.route, path, matched)})
-			if pol := m.route.policy; pol != nil && pol.URI != "" {
-				list[len(list)-1].upstream = pol.URI.path(m.path, path)
-			} else if m.path.unsupported != "" && m.route.strip {
-				list[len(list)-1].upstream = "unknown " + m.path.unsupported
-			}
+		matched, ok := m.path.match(path)
+		if !ok {
+			continue
 		}
+
+		upstream := r.upstreamPath(m.route, path, matched)
+		if pol := m.route.policy; pol != nil && pol.URI != "" {
+			upstream = pol.URI.path(m.path, path)
+		} else if m.path.unsupported != "" && m.route.strip {
+			upstream = "unknown " + m.path.unsupported
+		}
+		list = append(list, hit{m, c, matched, upstream})
 	}
 	return list
 }
@@ -274,10 +288,13 @@ func (r *router) upstreamPath(route *route, path string, matched int) string {
 	if route.service == nil {
 		return ""
 	}
-	base, rest := normalize(route.service.path), path[1:]
+
+	base := normalize(route.service.path)
+	rest := path[1:]
 	if route.strip {
 		rest = path[max(matched, 1):]
 	}
+
 	trimmed := strings.TrimSuffix(base, "/")
 	switch {
 	case r.legacy && route.text("path_handling") == "v1" && trimmed == base:
@@ -314,16 +331,19 @@ func choose(hits []hit, method string) outcome {
 			break
 		}
 		if len(h.methods) == 0 || slices.Contains(h.methods, method) {
-			possible, best = append(possible, h), max(best, h.certainty)
+			possible = append(possible, h)
+			best = max(best, h.certainty)
 		}
 	}
 	if best == no {
 		return outcome{}
 	}
+
 	alike := !slices.ContainsFunc(possible, func(h hit) bool { return h.route.closed != nil || !h.sameAs(possible[0]) })
 	if best >= onPort && alike {
 		return outcome{hit: possible[0]}
 	}
+
 	// Blame the route that is the obstacle, and remember one that might have worked.
 	at := max(0, slices.IndexFunc(possible, func(h hit) bool { return h.route.closed != nil || h.certainty != yes }))
 	last := possible[len(possible)-1]
@@ -337,15 +357,19 @@ func (h hit) obstacle(other *route) *closure {
 	case h.route.closed != nil:
 		return h.route.closed
 	case h.condition != "":
-		c.reason = "it selects requests by " + h.condition + ", but Tollgate only routes by host, path and method. Give the route its own host or path"
+		c.reason = "it selects requests by " + h.condition + ", but Tollgate only routes by host, path and method. " +
+			"Give the route its own host or path"
 	case h.path.unsupported != "":
-		c.reason = "its path " + h.path.unsupported + " can't be translated. Write it without look-around, word boundaries, percent-encoding or a | outside of parentheses"
+		c.reason = "its path " + h.path.unsupported + " can't be translated. Write it without look-around, " +
+			"word boundaries, percent-encoding or a | outside of parentheses"
 	case h.certainty == onPort:
 		c.reason = "it differs from " + other.subject + " in the port, which Tollgate ignores. Give the route its own host"
 	case h.certainty == maybe:
-		c.reason = "a native URL can't match an IP address or every host that a wildcard does. List host names in the route, or name them with --host"
+		c.reason = "a native URL can't match an IP address or every host that a wildcard does. " +
+			"List host names in the route, or name them with --host"
 	default:
-		c.reason = fmt.Sprintf("it has the same priority as %s, so Kong's choice is unspecified. Set regex_priority, or remove one of them", other.subject)
+		c.reason = fmt.Sprintf("it has the same priority as %s, so Kong's choice is unspecified. Set regex_priority, "+
+			"or remove one of them", other.subject)
 	}
 	return c
 }

@@ -43,7 +43,9 @@ func (t uriTemplate) expand(literal, group func(string) string) string {
 
 // groups returns the name or number in each reference.
 func (t uriTemplate) groups() []string {
-	return mapped(captureReference.FindAllStringSubmatch(string(t), -1), func(m []string) string { return strings.Join(m[1:], "") })
+	return mapped(captureReference.FindAllStringSubmatch(string(t), -1), func(m []string) string {
+		return strings.Join(m[1:], "")
+	})
 }
 
 // path returns the backend path for a request path. It returns a string that no rewrite yields if the path isn't known.
@@ -65,6 +67,7 @@ func (p *pathMatcher) capture(group, path string) (start, end int, ok bool) {
 	if p.regex == nil || p.unsupported != "" {
 		return 0, 0, false
 	}
+
 	i, err := strconv.Atoi(group)
 	if err != nil {
 		i = p.regex.SubexpIndex(group)
@@ -81,6 +84,7 @@ func segmentGroups(re *syntax.Regexp) (list []int) {
 	if re.Op != syntax.OpConcat {
 		return nil
 	}
+
 	for i, part := range re.Sub {
 		if part.Op == syntax.OpQuest {
 			part = part.Sub[0]
@@ -88,9 +92,12 @@ func segmentGroups(re *syntax.Regexp) (list []int) {
 		if part.Op != syntax.OpCapture || i == 0 {
 			continue
 		}
+
 		before := re.Sub[i-1]
-		begins := beginsWithSlash(part) || before.Op == syntax.OpLiteral && before.Rune[len(before.Rune)-1] == '/'
-		if begins && (i+1 == len(re.Sub) || re.Sub[i+1].Op == syntax.OpEndText || beginsWithSlash(re.Sub[i+1])) {
+		followsSlash := before.Op == syntax.OpLiteral && before.Rune[len(before.Rune)-1] == '/'
+		begins := beginsWithSlash(part) || followsSlash
+		isLast := i+1 == len(re.Sub) || re.Sub[i+1].Op == syntax.OpEndText
+		if begins && (isLast || beginsWithSlash(re.Sub[i+1])) {
 			list = append(list, part.Cap)
 		}
 	}
@@ -120,11 +127,13 @@ func (s *site) replacing(c *cell, outcomes []outcome) (forwarding, bool) {
 	if template.groups() == nil {
 		return forwarding{from: ".*", to: rewriteLiteral(string(template))}, true
 	}
+
 	for skipped := range len(c.segments) + 1 {
 		for kept := range len(c.segments) - skipped + 1 {
 			// The expression matches any path, because one that didn't match would be forwarded unchanged.
 			from := strings.Repeat("/*[^/]*", skipped) + strings.Repeat("/*([^/]*)", kept) + "(/?(.*))"
-			split, found := regexp.MustCompile("^"+from+"$"), true
+			split := regexp.MustCompile("^" + from + "$")
+			found := true
 			to := template.expand(rewriteLiteral, func(group string) string {
 				n := s.partOf(split, group, c, outcomes)
 				found = found && n > 0
@@ -143,15 +152,23 @@ func (s *site) replacing(c *cell, outcomes []outcome) (forwarding, bool) {
 func (s *site) partOf(split *regexp.Regexp, group string, c *cell, outcomes []outcome) int {
 	coincides := func(n int) bool {
 		for i, o := range outcomes {
-			path, at := c.probes[i].path, len(s.prefix)
+			path := c.probes[i].path
+			at := len(s.prefix)
 			start, end, _ := o.path.capture(group, path)
 			m := split.FindStringSubmatchIndex(path[at:])
-			if m == nil || m[2*n+1]-m[2*n] != end-start || start != end && at+m[2*n] != start {
+			if m == nil {
+				return false
+			}
+
+			sameLength := m[2*n+1]-m[2*n] == end-start
+			sameStart := start == end || at+m[2*n] == start // an empty group can be anywhere
+			if !sameLength || !sameStart {
 				return false
 			}
 		}
 		return true
 	}
+
 	for n := 1; n <= min(split.NumSubexp(), maxRewriteGroups); n++ {
 		if coincides(n) {
 			return n
