@@ -25,7 +25,8 @@ const month = `(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*`
 // Spreadsheets interpret some text as a formula, number, date, boolean or error. A leading apostrophe prevents
 // that.
 var (
-	taken = regexp.MustCompile(`(?is)^([=+@\t\r-].*|[\d\s.,:/%'-]*\d[\d\s.,:/%e+'-]*|true|false|(?-i:#[A-Z/0]+[!?]?|#{3,}|Err:\d+)|` +
+	interpreted = regexp.MustCompile(`(?is)^([=+@\t\r-].*|[\d\s.,:/%'-]*\d[\d\s.,:/%e+'-]*|true|false|` +
+		`(?-i:#[A-Z/0]+[!?]?|#{3,}|Err:\d+)|` +
 		`\d+[\s./-]*` + month + `([\s./-]*\d+)*|` + month + `([\s./,-]*\d+)+)$`)
 	protected = regexp.MustCompile(`^'+`)
 	// formulaOfText matches ="0017", which other programs use for the same purpose.
@@ -41,7 +42,7 @@ func protect(text string) string {
 	switch {
 	case isPadded(text):
 		return "'" + text + "'"
-	case taken.MatchString(protected.ReplaceAllString(text, "")):
+	case interpreted.MatchString(protected.ReplaceAllString(text, "")):
 		return "'" + text
 	}
 	return text
@@ -52,13 +53,14 @@ func unprotect(cell string) string {
 	switch {
 	case marked && strings.HasSuffix(rest, "'") && isPadded(rest):
 		cell = rest[:len(rest)-1]
-	case marked && taken.MatchString(protected.ReplaceAllString(rest, "")):
+	case marked && interpreted.MatchString(protected.ReplaceAllString(rest, "")):
 		cell = rest
 	case strings.HasPrefix(cell, `="`):
 		if m := formulaOfText.FindStringSubmatch(cell); m != nil {
 			return strings.ReplaceAll(m[1], `""`, `"`)
 		}
 	}
+
 	if !strings.Contains(cell, "'") {
 		return cell
 	}
@@ -108,7 +110,8 @@ var (
 )
 
 // hintText explains how to keep a spreadsheet from altering digits.
-const hintText = "the spreadsheet converted it to a number. Format the column as Text, enter the values again, and save the file"
+const hintText = "the spreadsheet converted it to a number. Format the column as Text, enter the values again, " +
+	"and save the file"
 
 // corruption describes how another program has corrupted a cell, or returns "". If the exact argument is true,
 // it also checks for numeric conversions.
@@ -127,9 +130,9 @@ func corruption(cell string, exact bool) string {
 // spreadsheetDigits is the number of significant digits that spreadsheets keep. The rest become 0.
 const spreadsheetDigits = 15
 
-// cutOff reports whether a spreadsheet may have replaced a number's last digits with zeros.
-func cutOff(cell string) bool {
-	return len(cell) > spreadsheetDigits && strings.Trim(cell, "0123456789") == "" && strings.Trim(cell[spreadsheetDigits:], "0") == ""
+// mayBeTruncated reports whether a spreadsheet may have replaced a number's last digits with zeros.
+func mayBeTruncated(cell string) bool {
+	return isLongNumber(cell) && strings.Trim(cell[spreadsheetDigits:], "0") == ""
 }
 
 // isLongNumber reports whether a cell has more digits than a spreadsheet keeps.
@@ -148,8 +151,10 @@ func cellName(column, row int) string {
 
 // The words that other systems use for a consumer's status, both in headers and in cells.
 var (
-	suspendedWords = []string{"suspended", "revoked", "disabled", "blocked", "banned", "locked", "inactive", "deactivated", "deleted",
-		"archived", "expired", "cancelled", "canceled", "closed", "terminated", "paused", "frozen", "rejected"}
+	suspendedWords = []string{
+		"suspended", "revoked", "disabled", "blocked", "banned", "locked", "inactive", "deactivated", "deleted",
+		"archived", "expired", "cancelled", "canceled", "closed", "terminated", "paused", "frozen", "rejected",
+	}
 	activeWords = []string{"active", "activated", "enabled", "approved", "valid"}
 	// Spreadsheets save booleans in the user's language.
 	trueWords  = []string{"true", "t", "yes", "y", "1", "x", "on", "wahr", "ja", "vrai", "oui", "verdadero"}
@@ -169,7 +174,8 @@ func isNull(value string) bool {
 // describes an unrecognized value.
 func readStatus(field, value string) (suspended, known bool, fault string) {
 	word := strings.ToLower(value)
-	isTrue, isFalse := slices.Contains(trueWords, word), slices.Contains(falseWords, word)
+	isTrue := slices.Contains(trueWords, word)
+	isFalse := slices.Contains(falseWords, word)
 	switch {
 	case slices.Contains(suspendedWords, word):
 		return true, true, ""
@@ -184,7 +190,8 @@ func readStatus(field, value string) (suspended, known bool, fault string) {
 	case field == columnSuspended && (isNull(value) || date.MatchString(value)):
 		return !isNull(value), true, ""
 	}
-	return false, false, fmt.Sprintf("is %s, which does not say whether the consumer is suspended: write true or false", quoted(value))
+	return false, false, fmt.Sprintf("is %s, which does not say whether the consumer is suspended: write true or false",
+		quoted(value))
 }
 
 // suspension reads a row's status columns. A consumer is suspended if any of them says so, and the result is
@@ -205,6 +212,7 @@ func (rd *reader) suspension(r row) (result *bool, ok bool) {
 			result = &suspended
 		}
 	}
+
 	if !understood && result != nil && !*result {
 		return nil, true
 	}
@@ -221,12 +229,17 @@ type unknownStatus struct {
 const maxUnknownStatuses = 20
 
 func (rd *reader) addUnknownStatus(fault string, at position) {
-	if len(rd.unknownStatuses) >= maxUnknownStatuses && !slices.ContainsFunc(rd.unknownStatuses, func(u unknownStatus) bool { return u.fault == fault }) {
+	find := func(fault string) int {
+		return slices.IndexFunc(rd.unknownStatuses, func(u unknownStatus) bool { return u.fault == fault })
+	}
+	if len(rd.unknownStatuses) >= maxUnknownStatuses && find(fault) < 0 {
 		fault = "this is yet another unknown status"
 	}
-	i := slices.IndexFunc(rd.unknownStatuses, func(u unknownStatus) bool { return u.fault == fault })
+
+	i := find(fault)
 	if i < 0 {
-		i, rd.unknownStatuses = len(rd.unknownStatuses), append(rd.unknownStatuses, unknownStatus{fault: fault})
+		i = len(rd.unknownStatuses)
+		rd.unknownStatuses = append(rd.unknownStatuses, unknownStatus{fault: fault})
 	}
 	rd.unknownStatuses[i].add(at)
 }
@@ -234,19 +247,21 @@ func (rd *reader) addUnknownStatus(fault string, at position) {
 // reviewStatuses warns about unknown statuses.
 func (rd *reader) reviewStatuses() {
 	for _, u := range rd.unknownStatuses {
-		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: %s. It leaves the suspension unchanged, and a new consumer is active (%s like this)", u.first, u.fault, cli.Plural(u.count, "cell")))
+		rd.warn("%s: %s. It leaves the suspension unchanged, and a new consumer is active (%s like this)",
+			u.first, u.fault, cli.Plural(u.count, "cell"))
 	}
 }
 
 // hasStatusWord reports whether a column contains statuses, as opposed to states such as California.
 func (rd *reader) hasStatusWord(column int) bool {
 	found := errors.New("found")
-	return found == rd.below.each(func(r row) error {
+	err := rd.below.each(func(r row) error {
 		if _, known, _ := readStatus(columnStatus, r.cell(column)); known {
 			return found
 		}
 		return nil
 	})
+	return errors.Is(err, found)
 }
 
 const (
@@ -266,7 +281,8 @@ func KeyFault(key string, weak bool) string {
 	case len(key) > maxKeyChars:
 		return fmt.Sprintf("has %d characters, but at most %d are allowed", len(key), maxKeyChars)
 	case len(key) < MinKeyChars && !weak:
-		return fmt.Sprintf("has only %s, so it may be guessable; use at least %d, or add --weak to accept it", cli.Plural(len(key), "character"), MinKeyChars)
+		return fmt.Sprintf("has only %s, so it may be guessable; use at least %d, or add --weak to accept it",
+			cli.Plural(len(key), "character"), MinKeyChars)
 	}
 	return ""
 }
@@ -289,20 +305,29 @@ var (
 
 // splitKeys splits a cell into its keys.
 func splitKeys(value string) (keys []string, fault string) {
-	if !strings.ContainsAny(value, ",;|[]{}() \t\r\n") || value[0] == '{' && windowsGUID.MatchString(value) {
+	isGUID := strings.HasPrefix(value, "{") && windowsGUID.MatchString(value)
+	if !strings.ContainsAny(value, ",;|[]{}() \t\r\n") || isGUID {
 		return []string{value}, ""
 	}
-	if strings.Count(value, ",")+strings.Count(value, ";")+strings.Count(value, "|") > 2*catalog.MaxConsumerKeys || len(value) > catalog.MaxConsumerKeys*(maxKeyChars+8) {
+
+	delimiters := strings.Count(value, ",") + strings.Count(value, ";") + strings.Count(value, "|")
+	if delimiters > 2*catalog.MaxConsumerKeys || len(value) > catalog.MaxConsumerKeys*(maxKeyChars+8) {
 		return nil, catalog.ErrManyKeys.Error()
 	}
-	if value[0] == '[' && json.Unmarshal([]byte(value), &keys) == nil {
-		return keys, ""
+
+	if value[0] == '[' {
+		err := json.Unmarshal([]byte(value), &keys)
+		if err == nil {
+			return keys, ""
+		}
+		keys = nil
 	}
-	keys = nil
+
 	m := bracketed.FindStringSubmatch(value)
 	if m != nil {
 		value = m[1] + m[2] + m[3]
 	}
+
 	parts := strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(",;\r\n", r) })
 	for _, part := range parts {
 		for _, key := range splitLoosely(trim(part)) {
@@ -310,7 +335,9 @@ func splitKeys(value string) (keys []string, fault string) {
 				key = key[1 : n-1]
 			}
 			isList := m != nil || len(parts) > 1
-			if isList && strings.ContainsAny(key, `"\[]{}`) || strings.IndexAny(key, "[{") == 0 && !strings.ContainsAny(key, "]}") {
+			strayPunctuation := isList && strings.ContainsAny(key, `"\[]{}`)
+			unclosed := strings.IndexAny(key, "[{") == 0 && !strings.ContainsAny(key, "]}")
+			if strayPunctuation || unclosed {
 				return nil, `is not a readable list of keys: write "KEY1,KEY2" with the quotation marks, or use one row per key`
 			}
 			keys = append(keys, key)
@@ -324,7 +351,9 @@ func splitKeys(value string) (keys []string, fault string) {
 func splitLoosely(value string) []string {
 	parts := strings.FieldsFunc(value, func(r rune) bool { return r == '|' || r == ' ' || r == '\t' })
 	long := !slices.ContainsFunc(parts, func(p string) bool { return len(p) < MinKeyChars })
-	alike := strings.Contains(value, "|") && !slices.ContainsFunc(parts, func(p string) bool { return len(p) != len(parts[0]) })
+	alike := strings.Contains(value, "|") && !slices.ContainsFunc(parts, func(p string) bool {
+		return len(p) != len(parts[0])
+	})
 	if len(parts) > 1 && (long || alike) {
 		return parts
 	}
@@ -334,7 +363,8 @@ func splitLoosely(value string) []string {
 // unquote removes the quotation marks that remain around a cell if two programs have each quoted it.
 func unquote(value string) string {
 	inner := strings.Trim(value, `"`)
-	if marks := len(value) - len(strings.TrimLeft(value, `"`)); len(inner) != len(value)-2*marks || strings.Contains(inner, `"`) {
+	marks := len(value) - len(strings.TrimLeft(value, `"`))
+	if len(inner) != len(value)-2*marks || strings.Contains(inner, `"`) {
 		return value
 	}
 	return trim(inner)
@@ -349,6 +379,7 @@ func (rd *reader) keyCell(field, value string, at position) (sums []string, faul
 		rd.quotes.add(at)
 		value = inner
 	}
+
 	keys, fault := splitKeys(value)
 	for _, key := range keys {
 		if isNull(key) {
@@ -360,6 +391,7 @@ func (rd *reader) keyCell(field, value string, at position) (sums []string, faul
 		}
 		sums = append(sums, sum)
 	}
+
 	if len(sums) > 0 && keys[0] != value {
 		rd.lists.add(at)
 	}
@@ -375,16 +407,20 @@ func (rd *reader) key(field, value string, at position) (sum, fault string) {
 		}
 		return sum, ""
 	}
+
 	switch {
 	case masked.MatchString(value):
 		return "", "is partly masked; get the full key from the other gateway's database or export"
 	case value[0] == '\'':
-		return "", "begins with an apostrophe, which another program may have added: remove it. If the key is correct, put its hash in a sha256 column instead"
+		return "", "begins with an apostrophe, which another program may have added: remove it. If the key is correct, " +
+			"put its hash in a sha256 column instead"
 	case grouped.MatchString(value):
 		return "", fmt.Sprintf("is %s: %s", quoted(value), hintText)
-	case !rd.numbers && cutOff(value):
-		return "", fmt.Sprintf("ends with zeros after %d digits, which suggests that a spreadsheet rounded it; if the key is correct, put its hash in a sha256 column instead", spreadsheetDigits)
+	case !rd.numbers && mayBeTruncated(value):
+		return "", fmt.Sprintf("ends with zeros after %d digits, which suggests that a spreadsheet rounded it; "+
+			"if the key is correct, put its hash in a sha256 column instead", spreadsheetDigits)
 	}
+
 	numeric := strings.Trim(value, "0123456789") == ""
 	fault = KeyFault(value, rd.weak)
 	if fault != "" {
@@ -393,12 +429,14 @@ func (rd *reader) key(field, value string, at position) (sum, fault string) {
 		}
 		return "", "the key " + fault
 	}
+
 	if strings.Contains(value, "|") {
 		rd.bars.add(at)
 	}
 	if strings.Contains(value, `"`) {
 		rd.quotedKeys.add(at)
 	}
+
 	l := rd.lengths[len(value)]
 	l.keys++
 	if numeric && value[0] != '0' {
@@ -430,23 +468,37 @@ type keysOfLength struct {
 // reviewKeys adds the notes and warnings that depend on all keys of the table.
 func (rd *reader) reviewKeys() {
 	if t := rd.lists; t.count > 0 {
-		rd.list.Notes = append(rd.list.Notes, fmt.Sprintf("%s with a list of keys; the first is %s", cli.Plural(t.count, "cell"), t.first))
+		rd.list.Notes = append(rd.list.Notes, fmt.Sprintf("%s with a list of keys; the first is %s",
+			cli.Plural(t.count, "cell"), t.first))
 	}
 	if t := rd.quotes; t.count > 0 {
-		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: removed a second pair of quotation marks; if they are part of the key, write it as a JSON list with one item (%s like this)", t.first, cli.Plural(t.count, "cell")))
+		rd.warn("%s: removed a second pair of quotation marks; if they are part of the key, "+
+			"write it as a JSON list with one item (%s like this)", t.first, cli.Plural(t.count, "cell"))
 	}
 	if t := rd.quotedKeys; t.count > 0 {
-		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: the key contains a quotation mark, which clients must send too (%s like this)", t.first, cli.Plural(t.count, "key")))
+		rd.warn("%s: the key contains a quotation mark, which clients must send too (%s like this)",
+			t.first, cli.Plural(t.count, "key"))
 	}
 	if t := rd.bars; t.count > 0 {
-		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: read as a single key that contains |; if it is a list, separate the keys with commas (%s like this)", t.first, cli.Plural(t.count, "key")))
+		rd.warn("%s: read as a single key that contains |; if it is a list, separate the keys with commas (%s like this)",
+			t.first, cli.Plural(t.count, "key"))
 	}
+
+	rd.warnOfDroppedZeros()
+	rd.noteWithoutKey()
+}
+
+// warnOfDroppedZeros warns about numeric keys that are shorter than most keys.
+func (rd *reader) warnOfDroppedZeros() {
 	usual := 0
 	for length, l := range rd.lengths {
-		if most := rd.lengths[usual].keys; l.keys > most || l.keys == most && length > usual {
+		usualCount := rd.lengths[usual].keys
+		winsTie := l.keys == usualCount && length > usual
+		if l.keys > usualCount || winsTie {
 			usual = length
 		}
 	}
+
 	var short tally
 	for length, l := range rd.lengths {
 		if t := l.numeric; length < usual && t.count > 0 {
@@ -456,11 +508,12 @@ func (rd *reader) reviewKeys() {
 			short.count += t.count
 		}
 	}
+
 	if short.count > 0 && short.count <= rd.lengths[usual].keys {
-		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: this numeric key is shorter than the usual %d characters (%s like this), so a spreadsheet has probably dropped a leading zero: "+
-			"format the column as Text and enter the keys again", short.first, usual, cli.Plural(short.count, "key")))
+		rd.warn("%s: this numeric key is shorter than the usual %d characters (%s like this), "+
+			"so a spreadsheet has probably dropped a leading zero: "+
+			"format the column as Text and enter the keys again", short.first, usual, cli.Plural(short.count, "key"))
 	}
-	rd.noteWithoutKey()
 }
 
 // noteWithoutKey adds a note if a table of keys has customers without a key, because such a row may really be a
@@ -469,7 +522,9 @@ func (rd *reader) noteWithoutKey() {
 	if !slices.ContainsFunc(rd.fields, holdsKeys) {
 		return
 	}
-	first, n := -1, 0
+
+	first := -1
+	n := 0
 	for i := range rd.list.Rows {
 		if rd.list.Rows[i].SHA256 != nil {
 			continue
@@ -479,6 +534,7 @@ func (rd *reader) noteWithoutKey() {
 			first = i
 		}
 	}
+
 	if n > 0 {
 		rd.list.Notes = append(rd.list.Notes, fmt.Sprintf("%s without a key in the file; the first is %s in row %d",
 			cli.Plural(n, "customer"), quoted(rd.list.Rows[first].ID), rd.list.locations[first].row))

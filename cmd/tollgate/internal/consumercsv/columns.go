@@ -44,7 +44,10 @@ func ParseColumn(value string) (Column, error) {
 	field, header, _ := strings.Cut(value, "=")
 	c := Column{columnName(field), trim(header)}
 	fields := append(slices.Clone(plainColumns), columnExpiry, columnSuspended, columnActive, columnStatus, columnIgnore)
-	if label, ok := strings.CutPrefix(c.Field, columnLabel); c.Header != "" && (ok && config.LabelFault(label) == "" || slices.Contains(fields, c.Field)) {
+
+	label, isLabel := strings.CutPrefix(c.Field, columnLabel)
+	validLabel := isLabel && config.LabelFault(label) == ""
+	if c.Header != "" && (validLabel || slices.Contains(fields, c.Field)) {
 		return c, nil
 	}
 	return c, fmt.Errorf("must be FIELD=HEADER, such as id=Email, where FIELD is %s or label:NAME", strings.Join(fields, ", "))
@@ -70,19 +73,37 @@ var (
 	booleanSuffix = regexp.MustCompile(` (y n|yn|yes no|true false|t f|0 1|1 0|flag)$`)
 	// mayBeStatus matches words in a header which suggest that the column may lock a customer out, even though
 	// we cannot interpret the column.
-	mayBeStatus = regexp.MustCompile(`\b(status|state|suspension|revocation|` + strings.Join(slices.Concat(suspendedWords, activeWords), "|") + `)\b`)
+	mayBeStatus = regexp.MustCompile(`\b(status|state|suspension|revocation|` +
+		strings.Join(slices.Concat(suspendedWords, activeWords), "|") + `)\b`)
 
 	// inferences match the words of a header.
 	inferences = []struct {
 		field  string
 		header *regexp.Regexp
 	}{
-		{columnID, regexp.MustCompile(`^((customer|consumer|client|user|account|developer|subscriber|tenant|app|custom) ?(id|number|no)|user ?name|login)$`)},
-		{columnKey, regexp.MustCompile(`^((x |customer |consumer |client |primary |secondary )?(api|access|secret|auth|licen[sc]e|subscription|customer|consumer|client|primary|secondary)? ?(key|token)|(api |client )?secret)( ?s| ?\d+)?$`)},
-		{columnSuspended, regexp.MustCompile(`^` + statusSubject + `(is ?)?(` + strings.Join(suspendedWords, "|") + `|suspension)( (at|on|since|date))?$`)},
+		{
+			columnID,
+			regexp.MustCompile(`^((customer|consumer|client|user|account|developer|subscriber|tenant|app|custom)` +
+				` ?(id|number|no)|user ?name|login)$`),
+		},
+		{
+			columnKey,
+			regexp.MustCompile(`^((x |customer |consumer |client |primary |secondary )?` +
+				`(api|access|secret|auth|licen[sc]e|subscription|customer|consumer|client|primary|secondary)?` +
+				` ?(key|token)|(api |client )?secret)( ?s| ?\d+)?$`),
+		},
+		{
+			columnSuspended,
+			regexp.MustCompile(`^` + statusSubject + `(is ?)?(` + strings.Join(suspendedWords, "|") +
+				`|suspension)( (at|on|since|date))?$`),
+		},
 		{columnActive, regexp.MustCompile(`^` + statusSubject + `(is ?)?(` + strings.Join(activeWords, "|") + `)$`)},
 		{columnStatus, regexp.MustCompile(`^` + statusSubject + `(status|state)$`)},
-		{columnExpiry, regexp.MustCompile(`^` + statusSubject + `((expires|expiry|expiration|expire)( (at|on|date|time))?|valid (until|to|through|thru)|not after)( utc)?$`)},
+		{
+			columnExpiry,
+			regexp.MustCompile(`^` + statusSubject +
+				`((expires|expiry|expiration|expire)( (at|on|date|time))?|valid (until|to|through|thru)|not after)( utc)?$`),
+		},
 	}
 )
 
@@ -98,12 +119,17 @@ func recognize(cell string, columns []Column) (string, match) {
 			return c.Field, chosen
 		}
 	}
-	if name := columnName(cell); name == columnSuspended || name == columnExpiry || slices.Contains(plainColumns, name) || strings.HasPrefix(name, columnLabel) {
+
+	name := columnName(cell)
+	switch {
+	case name == columnSuspended, name == columnExpiry, slices.Contains(plainColumns, name),
+		strings.HasPrefix(name, columnLabel):
 		return name, exact
-	} else if name == headerLastExpiry {
+	case name == headerLastExpiry:
 		return columnIgnore, exact
 	}
-	name := booleanSuffix.ReplaceAllString(words(cell), "")
+
+	name = booleanSuffix.ReplaceAllString(words(cell), "")
 	for _, i := range inferences {
 		if i.header.MatchString(name) {
 			return i.field, inferred
@@ -159,13 +185,30 @@ func (rd *reader) readHeader(columns []Column) error {
 			return fmt.Errorf("has no column %s in row %d, which --column %s names", quoted(c.Header), rd.header.number, c.Field)
 		}
 	}
+
+	strongest, err := rd.recognizeColumns(columns)
+	if err != nil {
+		return err
+	}
+	rd.selectColumns(strongest)
+
+	_, hasKeys := rd.list.columns[columnKey]
+	if at, hasDigests := rd.list.columns[columnSHA256]; hasKeys && hasDigests {
+		rd.faults.add(rd.headerCell(at), "the file has both a key column and a sha256 column; remove one of them")
+	}
+	return nil
+}
+
+// recognizeColumns finds the field that each header cell names, and returns the strongest match per field group.
+func (rd *reader) recognizeColumns(columns []Column) (map[string]match, error) {
+	cells := rd.header.cells
 	rd.fields = make([]string, len(cells))
-	matches := make([]match, len(cells))
-	rd.matches = matches
+	rd.matches = make([]match, len(cells))
+
 	strongest := map[string]match{}
 	statuses := 0
 	for i, cell := range cells {
-		rd.fields[i], matches[i] = recognize(cell, columns)
+		rd.fields[i], rd.matches[i] = recognize(cell, columns)
 		if strings.HasPrefix(rd.fields[i], columnLabel) {
 			rd.labels = append(rd.labels, rd.fields[i][len(columnLabel):])
 		}
@@ -173,24 +216,32 @@ func (rd *reader) readHeader(columns []Column) error {
 			statuses++
 		}
 		group := fieldGroup(rd.fields[i])
-		strongest[group] = max(strongest[group], matches[i])
+		strongest[group] = max(strongest[group], rd.matches[i])
 	}
+
 	if len(rd.labels) > api.MaxImportLabels {
-		return fmt.Errorf("has %d label columns, but at most %d are allowed, and a consumer can have at most %d labels", len(rd.labels), api.MaxImportLabels, config.MaxLabels)
+		return nil, fmt.Errorf("has %d label columns, but at most %d are allowed, and a consumer can have at most %d labels",
+			len(rd.labels), api.MaxImportLabels, config.MaxLabels)
 	}
 	if statuses > maxStatusColumns {
-		return fmt.Errorf("has %d status columns, but at most %d are allowed", statuses, maxStatusColumns)
+		return nil, fmt.Errorf("has %d status columns, but at most %d are allowed", statuses, maxStatusColumns)
 	}
+	return strongest, nil
+}
+
+// selectColumns accepts the columns that match their fields best, and reports those that it skips.
+func (rd *reader) selectColumns(strongest map[string]match) {
 	hasKeys := slices.ContainsFunc(rd.fields, holdsKeys)
 	skipped := 0
-	for i, cell := range cells {
+	for i, cell := range rd.header.cells {
 		field := rd.fields[i]
-		overridden := matches[i] < strongest[fieldGroup(field)] && !holdsStatus(field)
-		isRegion := field == columnStatus && matches[i] == inferred && words(cell) == "state" && !rd.hasStatusWord(i)
+		overridden := rd.matches[i] < strongest[fieldGroup(field)] && !holdsStatus(field)
+		isRegion := field == columnStatus && rd.matches[i] == inferred && words(cell) == "state" && !rd.hasStatusWord(i)
 		if field != "" && field != columnIgnore && !overridden && !isRegion {
-			rd.addColumn(i, matches[i])
+			rd.addColumn(i, rd.matches[i])
 			continue
 		}
+
 		rd.fields[i] = ""
 		if cell == "" {
 			rd.unnamed = append(rd.unnamed, i)
@@ -198,27 +249,25 @@ func (rd *reader) readHeader(columns []Column) error {
 		if cell == "" || field == columnIgnore {
 			continue
 		}
+
 		name := columnName(shorten(cell))
 		if near := nearestField(name, hasKeys); field == "" && near != "" && strongest[fieldGroup(near)] != chosen {
 			rd.faults.add(rd.headerCell(i), "the column %s is unknown: rename it to %s, or remove it", quoted(cell), near)
 		}
 		if field == "" && len(rd.list.Warnings) < maxSkippedNotes && mayBeStatus.MatchString(words(shorten(cell))) {
-			rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: the column %s suspends no consumer: if it should, add --column status=NAME, suspended=NAME or active=NAME",
-				rd.headerCell(i), quoted(cell)))
+			rd.warn("%s: the column %s suspends no consumer: if it should, add --column status=NAME, suspended=NAME or active=NAME",
+				rd.headerCell(i), quoted(cell))
 		}
+
 		skipped++
 		if skipped <= maxSkippedNotes {
 			rd.note(i, "the column %s is not imported; to import it, rename it to label:%s", quoted(cell), labelOf(name))
 		}
 	}
+
 	if skipped > maxSkippedNotes {
 		rd.list.Notes = append(rd.list.Notes, fmt.Sprintf("%d more columns are not imported", skipped-maxSkippedNotes))
 	}
-	_, key := rd.list.columns[columnKey]
-	if at, sum := rd.list.columns[columnSHA256]; key && sum {
-		rd.faults.add(rd.headerCell(at), "the file has both a key column and a sha256 column; remove one of them")
-	}
-	return nil
 }
 
 // fieldGroup returns the same name for fields that are alternatives to each other.
@@ -231,9 +280,12 @@ func fieldGroup(field string) string {
 
 // addColumn accepts a column whose field is known, unless the mapping is ambiguous.
 func (rd *reader) addColumn(i int, m match) {
-	field, cell, at := rd.fields[i], rd.header.cells[i], rd.headerCell(i)
+	field := rd.fields[i]
+	cell := rd.header.cells[i]
+	at := rd.headerCell(i)
 	first, twice := rd.list.columns[field]
 	label, isLabel := strings.CutPrefix(field, columnLabel)
+
 	switch {
 	case holdsStatus(field):
 		rd.statuses = append(rd.statuses, i)
@@ -241,11 +293,13 @@ func (rd *reader) addColumn(i int, m match) {
 			rd.note(i, "the column %s decides which consumers are suspended", quoted(cell))
 		}
 	case field == columnExpiry && m == inferred && !slices.ContainsFunc(rd.fields, holdsKeys): // too final for a guess
-		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: the column %s is not imported, because the file has no keys: to make the consumers' existing keys expire, add --column expires=NAME", at, quoted(cell)))
+		rd.warn("%s: the column %s is not imported, because the file has no keys: "+
+			"to make the consumers' existing keys expire, add --column expires=NAME", at, quoted(cell))
 		rd.fields[i] = ""
 		return
 	case twice && m == inferred:
-		rd.faults.add(at, "both %s and %s could be the column %s: choose one with --column %[3]s=NAME", quoted(rd.header.cells[first]), quoted(cell), field)
+		rd.faults.add(at, "both %s and %s could be the column %s: choose one with --column %[3]s=NAME",
+			quoted(rd.header.cells[first]), quoted(cell), field)
 	case twice && !(m == chosen && holdsKeys(field)):
 		rd.faults.add(at, "the column %s appears twice", quoted(field))
 	case isLabel && config.LabelFault(label) != "":
@@ -256,6 +310,7 @@ func (rd *reader) addColumn(i int, m match) {
 	case m == inferred:
 		rd.note(i, "the column %s is read as %s", quoted(cell), field)
 	}
+
 	if !twice {
 		rd.list.columns[field] = i
 	}
@@ -265,6 +320,10 @@ func (rd *reader) headerCell(column int) string { return cellName(column, rd.hea
 
 func (rd *reader) note(column int, format string, args ...any) {
 	rd.list.Notes = append(rd.list.Notes, rd.headerCell(column)+": "+fmt.Sprintf(format, args...))
+}
+
+func (rd *reader) warn(format string, args ...any) {
+	rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf(format, args...))
 }
 
 // secret matches headers of columns that probably contain API keys.
@@ -305,13 +364,10 @@ func table(text string, columns []Column) (header row, below scanner, err error)
 		valid, _, _ := strings.Cut(strings.ToValidUTF8(text, "\x00"), "\x00")
 		return row{}, below, fmt.Errorf("is not valid UTF-8 on line %d: save it as “CSV UTF-8”", 1+strings.Count(valid, "\n"))
 	}
-	// The first line break shows the file's convention. Other line breaks are data.
-	if first := strings.IndexByte(text, '\n'); first < 0 {
-		text = strings.ReplaceAll(text, "\r", "\n")
-	} else if strings.HasSuffix(text[:first], "\r") {
-		text = strings.ReplaceAll(text, "\r\n", "\n")
-	}
-	best, seen := 0, "it is empty"
+	text = normalizeLineBreaks(text)
+
+	best := 0
+	seen := "it is empty"
 	var tooWide error
 	for i := range len(separators) {
 		s := scanner{text: text, separator: separators[i]}
@@ -330,10 +386,13 @@ func table(text string, columns []Column) (header row, below scanner, err error)
 				seen = "the first row is " + quoted(strings.Join(r.cells, ","))
 			}
 			if known := knownColumns(r, columns); known > best {
-				best, header, below = known, r, s
+				best = known
+				header = r
+				below = s
 			}
 		}
 	}
+
 	if best > 0 {
 		return header, below, nil
 	}
@@ -341,9 +400,23 @@ func table(text string, columns []Column) (header row, below scanner, err error)
 		return row{}, below, tooWide
 	}
 	if i := slices.IndexFunc(columns, func(c Column) bool { return c.Field == columnID }); i >= 0 {
-		return row{}, below, fmt.Errorf("has no header with the column %s, which --column names; %s", quoted(columns[i].Header), seen)
+		return row{}, below, fmt.Errorf("has no header with the column %s, which --column names; %s",
+			quoted(columns[i].Header), seen)
 	}
 	return row{}, below, fmt.Errorf("%w; %s", ErrNoHeader, seen)
+}
+
+// normalizeLineBreaks converts the line breaks between rows to \n. The first line break shows the file's convention,
+// and other kinds are data.
+func normalizeLineBreaks(text string) string {
+	first := strings.IndexByte(text, '\n')
+	switch {
+	case first < 0:
+		return strings.ReplaceAll(text, "\r", "\n")
+	case strings.HasSuffix(text[:first], "\r"):
+		return strings.ReplaceAll(text, "\r\n", "\n")
+	}
+	return text
 }
 
 // knownColumns counts the recognized columns in a row, or returns 0 if it is not a header.
@@ -352,7 +425,9 @@ func knownColumns(r row, columns []Column) (n int) {
 	chosenID := slices.ContainsFunc(columns, func(c Column) bool { return c.Field == columnID })
 	for _, cell := range r.cells {
 		field, match := recognize(cell, columns)
-		hasID = hasID || field == columnID && (match == chosen || !chosenID)
+		if field == columnID && (match == chosen || !chosenID) {
+			hasID = true
+		}
 		if field != "" {
 			n++
 		}

@@ -17,7 +17,9 @@ import (
 
 var (
 	// timeOfDay matches the end of a cell, such as "T10:00:00.000Z", " 3:04 PM" or " 10:00:00+02".
-	timeOfDay = regexp.MustCompile(`(?i)(?:t|,? +(?:at +)?)(\d\d?):(\d\d)(?::(\d\d)(?:[.,]\d+)?)? *([ap]m)? *(?:z|utc|gmt)? *(?:([+-])(\d\d):?(\d\d)?(?: utc)?)?$`)
+	timeOfDay = regexp.MustCompile(`(?i)(?:t|,? +(?:at +)?)` +
+		`(\d\d?):(\d\d)(?::(\d\d)(?:[.,]\d+)?)? *([ap]m)?` + // hour, minute, second, AM or PM
+		` *(?:z|utc|gmt)? *(?:([+-])(\d\d):?(\d\d)?(?: utc)?)?$`) // the zone's sign, hours and minutes
 	yearFirst = regexp.MustCompile(`^(\d{4})(?:[-/.年년] ?(\d\d?)[-/.月월] ?(\d\d?)[.日일]?|(\d\d)(\d\d))$`)
 	yearLast  = regexp.MustCompile(`^(\d\d?)([-/.]) ?(\d\d?)[-/.] ?(\d{4}|\d\d)$`)
 	weekday   = regexp.MustCompile(`(?i)^(mon|tue|wed|thu|fri|sat|sun)[a-z]*,? +`)
@@ -72,9 +74,13 @@ func orderOf(value string) dateOrder {
 func readDay(text string, order dateOrder) (_ time.Time, ambiguous bool) {
 	var year, month, day int
 	if m := yearFirst.FindStringSubmatch(text); m != nil {
-		year, month, day = number(m[1]), number(m[2]+m[4]), number(m[3]+m[5])
+		year = number(m[1])
+		month = number(m[2] + m[4])
+		day = number(m[3] + m[5])
 	} else if m := yearLast.FindStringSubmatch(text); m != nil {
-		day, month, year = number(m[1]), number(m[3]), number(m[4])
+		day = number(m[1])
+		month = number(m[3])
+		year = number(m[4])
 		if len(m[4]) == 2 {
 			year += 2000
 		}
@@ -91,6 +97,7 @@ func readDay(text string, order dateOrder) (_ time.Time, ambiguous bool) {
 			}
 		}
 	}
+
 	if t := time.Date(year, time.Month(month), day, 0, 0, 0, 0, time.UTC); t.Day() == day && int(t.Month()) == month {
 		return t, false
 	}
@@ -102,8 +109,13 @@ func sinceMidnight(m []string) (_ time.Duration, ok bool) {
 	if m == nil {
 		return 0, true
 	}
-	hour, minute, second, zone := number(m[1]), number(m[2]), number(m[3]), 60*number(m[6])+number(m[7])
+
+	hour := number(m[1])
+	minute := number(m[2])
+	second := number(m[3])
+	zone := 60*number(m[6]) + number(m[7])
 	ok = hour < 24 && minute < 60 && second < 60 && zone <= 14*60 && (m[4] == "" || hour <= 12)
+
 	if m[4] != "" {
 		hour %= 12
 		if strings.EqualFold(m[4], "pm") {
@@ -137,8 +149,10 @@ func readExpiry(value string, order dateOrder) (expires, fault string) {
 		text, clock := splitTime(value)
 		day, ambiguous := readDay(text, order)
 		if ambiguous {
-			return "", fmt.Sprintf("is %s, and the column does not show whether the day or the month comes first: format its dates as YYYY-MM-DD", quoted(value))
+			return "", fmt.Sprintf("is %s, and the column does not show whether the day or the month comes first: "+
+				"format its dates as YYYY-MM-DD", quoted(value))
 		}
+
 		offset, ok := sinceMidnight(clock)
 		if day.IsZero() || !ok {
 			return "", fmt.Sprintf("is %s, which is not a date: write 2030-06-30, 2030-06-30T12:00:00Z or never", quoted(value))
@@ -148,6 +162,7 @@ func readExpiry(value string, order dateOrder) (expires, fault string) {
 		}
 		at = day.Add(offset)
 	}
+
 	return at.UTC().Format(time.RFC3339), ""
 }
 
@@ -177,6 +192,7 @@ func (rd *reader) addUnreadExpiry(c api.ConsumerRow) {
 	if rd.unreadExpiry == "" {
 		return
 	}
+
 	i, known := rd.unreadByID[c.ID]
 	if !known {
 		i = len(rd.list.UnreadExpiries)
@@ -192,6 +208,7 @@ func mergeExpiries(first, further *api.ConsumerRow) {
 		first.Expires = further.Expires
 		return
 	}
+
 	if first.ExpiresByKey == nil {
 		first.ExpiresByKey = map[string]string{}
 	}
@@ -212,6 +229,6 @@ func (rd *reader) reviewExpiries() {
 		keys = "any new keys in the row"
 	}
 	if t := rd.expired; t.count > 0 {
-		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: this expiry has passed, so %s will be rejected (%s like this)", t.first, keys, cli.Plural(t.count, "row")))
+		rd.warn("%s: this expiry has passed, so %s will be rejected (%s like this)", t.first, keys, cli.Plural(t.count, "row"))
 	}
 }

@@ -47,7 +47,7 @@ type position struct{ column, row int }
 func (p position) String() string { return cellName(p.column, p.row) }
 
 func (p position) before(other position) bool {
-	return p.row < other.row || p.row == other.row && p.column < other.column
+	return p.row < other.row || (p.row == other.row && p.column < other.column)
 }
 
 // maxFaults is the maximum number of errors that Read lists.
@@ -81,9 +81,18 @@ func (f *Faults) add(cell, format string, args ...any) {
 // override the automatic recognition of headers. If a cell is invalid or ambiguous, Read returns a *Faults that
 // names the cell.
 func Read(text string, weak bool, columns ...Column) (*List, error) {
-	rd := reader{weak: weak, list: List{columns: map[string]int{}}, ids: map[string]int{}, unreadByID: map[string]int{}, keys: map[string]position{}, lengths: map[int]keysOfLength{}}
+	rd := reader{
+		weak:       weak,
+		list:       List{columns: map[string]int{}},
+		ids:        map[string]int{},
+		unreadByID: map[string]int{},
+		keys:       map[string]position{},
+		lengths:    map[int]keysOfLength{},
+	}
+
 	var err error
-	if rd.header, rd.below, err = table(text, columns); err != nil {
+	rd.header, rd.below, err = table(text, columns)
+	if err != nil {
 		return nil, err
 	}
 	if err := rd.readHeader(columns); err != nil {
@@ -92,6 +101,7 @@ func Read(text string, weak bool, columns ...Column) (*List, error) {
 	if err := rd.survey(); err != nil {
 		return nil, err
 	}
+
 	if len(rd.faults.Lines) == 0 {
 		_ = rd.below.each(func(r row) error { // survey has reported any syntax error
 			if !slices.Equal(r.cells, rd.header.cells) { // concatenated files repeat the header
@@ -106,6 +116,7 @@ func Read(text string, weak bool, columns ...Column) (*List, error) {
 	case len(rd.list.Rows) == 0:
 		return nil, fmt.Errorf("has no customers below the header in row %d", rd.header.number)
 	}
+
 	rd.addEmptyLabels()
 	rd.reviewStatuses()
 	rd.reviewKeys()
@@ -156,22 +167,32 @@ func (rd *reader) survey() error {
 		if rows > api.MaxImportConsumers {
 			return fmt.Errorf("has too many rows: one import can have at most %d, so split the file", api.MaxImportConsumers)
 		}
+
 		if hasExpiries {
 			rd.order |= orderOf(unprotect(r.cell(expiryColumn)))
 		}
 		if hasKeys && !rd.numbers {
 			key := unprotect(r.cell(keyColumn))
-			rd.numbers = isLongNumber(key) && !cutOff(key)
+			rd.numbers = isLongNumber(key) && !mayBeTruncated(key)
 		}
-		for n := 0; n < len(rd.unnamed) && rd.unnamed[n] < len(r.cells); n++ {
-			if i := rd.unnamed[n]; r.cells[i] != "" {
-				rd.faults.add(rd.headerCell(i), "has no name, and %s is %s: name the column, or remove it", cellName(i, r.number), quoted(r.cells[i]))
-				rd.unnamed = slices.Delete(rd.unnamed, n, n+1)
-				n--
-			}
-		}
+
+		rd.checkUnnamed(r)
 		return nil
 	})
+}
+
+// checkUnnamed reports the columns that have a value in this row but no header. Each column is only reported once.
+func (rd *reader) checkUnnamed(r row) {
+	for n := 0; n < len(rd.unnamed) && rd.unnamed[n] < len(r.cells); {
+		i := rd.unnamed[n]
+		if r.cells[i] == "" {
+			n++
+			continue
+		}
+		rd.faults.add(rd.headerCell(i), "has no name, and %s is %s: name the column, or remove it",
+			cellName(i, r.number), quoted(r.cells[i]))
+		rd.unnamed = slices.Delete(rd.unnamed, n, n+1)
+	}
 }
 
 // row reads a new consumer, or more keys for an earlier one.
@@ -179,15 +200,18 @@ func (rd *reader) row(r row) {
 	// Check for extra cells first, because they suggest that the earlier ones are in the wrong columns.
 	for i := len(rd.fields); i < len(r.cells); i++ {
 		if r.cells[i] != "" {
-			rd.faults.add(cellName(i, r.number), "is %s, beyond the header's last column; check the preceding cells for an unquoted comma", quoted(r.cells[i]))
+			rd.faults.add(cellName(i, r.number), "is %s, beyond the header's last column; "+
+				"check the preceding cells for an unquoted comma", quoted(r.cells[i]))
 			return
 		}
 	}
-	var c api.ConsumerRow
-	var ok bool
-	if c.Suspended, ok = rd.suspension(r); !ok {
+
+	suspended, ok := rd.suspension(r)
+	if !ok {
 		return
 	}
+
+	c := api.ConsumerRow{Suspended: suspended}
 	at := location{row: r.number}
 	rd.unreadExpiry = ""
 	for i, cell := range r.cells {
@@ -200,6 +224,7 @@ func (rd *reader) row(r row) {
 		rd.faults.add(cellName(rd.list.columns[columnID], r.number), "the ID is missing")
 		return
 	}
+
 	// A short row clears the fields that it lacks.
 	if _, ok := rd.list.columns[columnTitle]; ok && c.Name == nil {
 		c.Name = new(string)
@@ -207,29 +232,35 @@ func (rd *reader) row(r row) {
 	if _, ok := rd.list.columns[columnPlan]; ok && c.Plan == nil {
 		c.Plan = new(string)
 	}
+
 	rd.addUnreadExpiry(c)
 	rd.add(c, at)
 }
 
 // cell reads one cell into a consumer.
-func (rd *reader) cell(c *api.ConsumerRow, of *location, at position, cell string) (fault string) {
+func (rd *reader) cell(c *api.ConsumerRow, source *location, at position, cell string) (fault string) {
 	field := rd.fields[at.column]
-	if field == "" || holdsStatus(field) || cell == "" && field != columnID {
+	omitted := cell == "" && field != columnID
+	if field == "" || holdsStatus(field) || omitted {
 		return ""
 	}
 	if fault := corruption(cell, field != columnTitle); fault != "" {
 		return fault
 	}
+
 	switch value := unprotect(cell); field {
 	case columnID:
-		c.ID, fault = value, catalog.ConsumerFault(value)
+		c.ID = value
+		fault = catalog.ConsumerFault(value)
 		if fault != "" {
 			return fmt.Sprintf("is %s; an ID %s", quoted(value), fault)
 		}
 	case columnTitle:
-		c.Name, fault = new(value), catalog.NameOfConsumerFault(value)
+		c.Name = new(value)
+		fault = catalog.NameOfConsumerFault(value)
 	case columnPlan:
-		c.Plan, fault = new(value), catalog.PlanFault(value)
+		c.Plan = new(value)
+		fault = catalog.PlanFault(value)
 	case columnExpiry:
 		c.Expires, fault = rd.expiryCell(value, at)
 	case columnKey, columnSHA256:
@@ -240,23 +271,31 @@ func (rd *reader) cell(c *api.ConsumerRow, of *location, at position, cell strin
 				return fmt.Sprintf("%s has the same key", other)
 			} else if !twice {
 				rd.keys[sum] = at
-				c.SHA256, of.keys = append(c.SHA256, sum), append(of.keys, at)
+				c.SHA256 = append(c.SHA256, sum)
+				source.keys = append(source.keys, at)
 			}
 		}
 	default:
-		if value == "" {
-			return ""
-		}
-		if c.Labels == nil {
-			c.Labels = map[string]string{}
-		}
-		c.Labels[field[len(columnLabel):]] = value
-		if len(c.Labels) > config.MaxLabels {
-			return catalog.ErrManyLabels.Error()
-		}
-		return config.LabelValueFault(value)
+		return setLabel(c, field[len(columnLabel):], value)
 	}
 	return fault
+}
+
+// setLabel gives a consumer a label, unless the value is empty.
+func setLabel(c *api.ConsumerRow, name, value string) (fault string) {
+	if value == "" {
+		return ""
+	}
+
+	if c.Labels == nil {
+		c.Labels = map[string]string{}
+	}
+	c.Labels[name] = value
+
+	if len(c.Labels) > config.MaxLabels {
+		return catalog.ErrManyLabels.Error()
+	}
+	return config.LabelValueFault(value)
 }
 
 // add adds a consumer. A repeated ID adds keys, and must match the first row in everything else.
@@ -264,28 +303,39 @@ func (rd *reader) add(c api.ConsumerRow, at location) {
 	i, known := rd.ids[c.ID]
 	if !known {
 		rd.ids[c.ID] = len(rd.list.Rows)
-		rd.list.Rows, rd.list.locations = append(rd.list.Rows, c), append(rd.list.locations, at)
+		rd.list.Rows = append(rd.list.Rows, c)
+		rd.list.locations = append(rd.list.locations, at)
 		return
 	}
-	old, first := &rd.list.Rows[i], &rd.list.locations[i]
+
+	old := &rd.list.Rows[i]
+	first := &rd.list.locations[i]
 	idAt := cellName(rd.list.columns[columnID], at.row)
 	switch {
 	case c.SHA256 == nil:
 		rd.faults.add(idAt, "row %d also has the ID %s", first.row, quoted(c.ID))
 	case !same(old.Name, c.Name) || !same(old.Plan, c.Plan) || !maps.Equal(old.Labels, c.Labels):
-		rd.faults.add(idAt, "row %d also has the ID %s, but with a different name, plan or label: only the keys may differ", first.row, quoted(c.ID))
+		rd.faults.add(idAt, "row %d also has the ID %s, but with a different name, plan or label: only the keys may differ",
+			first.row, quoted(c.ID))
 	case isSuspended(*old) != isSuspended(c):
-		rd.faults.add(idAt, "row %d also has the ID %s, but with a different status: a suspension applies to all keys of a consumer, so remove the rows of revoked keys", first.row, quoted(c.ID))
+		rd.faults.add(idAt, "row %d also has the ID %s, but with a different status: "+
+			"a suspension applies to all keys of a consumer, so remove the rows of revoked keys", first.row, quoted(c.ID))
 	default:
 		if c.Suspended == nil { // only rows that all agree lift a suspension
 			old.Suspended = nil
 		}
 		mergeExpiries(old, &c)
-		old.SHA256, first.keys = append(old.SHA256, c.SHA256...), append(first.keys, at.keys...)
+		old.SHA256 = append(old.SHA256, c.SHA256...)
+		first.keys = append(first.keys, at.keys...)
 	}
 }
 
-func same[T comparable](a, b *T) bool { return a == b || a != nil && b != nil && *a == *b }
+func same[T comparable](a, b *T) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return *a == *b
+}
 
 // maxListedLabels is the maximum number of label cells in a table whose rows list their own empty labels.
 // Larger tables use ClearLabels.
@@ -298,6 +348,7 @@ func (rd *reader) addEmptyLabels() {
 		rd.list.ClearLabels = rd.labels
 		return
 	}
+
 	for i := range rd.list.Rows {
 		c := &rd.list.Rows[i]
 		for _, name := range rd.labels {
@@ -323,10 +374,12 @@ func (l *List) Cell(path string) string {
 	if i >= len(l.locations) {
 		return path
 	}
+
 	at := l.locations[i]
 	if k, err := strconv.Atoi(m[3]); err == nil && m[2] == columnSHA256 && k < len(at.keys) {
 		return at.keys[k].String()
 	}
+
 	column := columnID
 	if slices.Contains([]string{columnTitle, columnPlan, columnExpiry}, m[2]) {
 		column = m[2]
@@ -340,7 +393,8 @@ const maxColumns = 16_384
 var (
 	errBareQuote     = errors.New(`a cell has a quotation mark inside: write the cell as "a ""b"" c"`)
 	errUnclosedQuote = errors.New("a quotation mark is not closed, or text follows the closing one")
-	errManyColumns   = fmt.Errorf("has too many columns: a table can have at most %d, including %d label columns", maxColumns, api.MaxImportLabels)
+	errManyColumns   = fmt.Errorf("has too many columns: a table can have at most %d, including %d label columns",
+		maxColumns, api.MaxImportLabels)
 )
 
 // row is a row of a table, without its trailing empty cells. Rows are numbered from 1, as in a spreadsheet.
@@ -382,12 +436,14 @@ func (s *scanner) next(buffer []string) (row, error) {
 			if err != nil {
 				return row{}, fmt.Errorf("line %d: %w", 1+strings.Count(s.text[:start], "\n"), err)
 			}
+
 			if cell != "" {
 				for len(cells) < column {
 					cells = append(cells, "")
 				}
 				cells = append(cells, cell)
 			}
+
 			last = s.pos == len(s.text) || s.text[s.pos] == '\n'
 			s.pos = min(s.pos+1, len(s.text))
 		}
@@ -406,6 +462,7 @@ func (s *scanner) cell() (string, error) {
 		}
 		return cell, nil
 	}
+
 	end := 0
 	for {
 		i := strings.IndexByte(rest[end:], '"')
@@ -418,6 +475,7 @@ func (s *scanner) cell() (string, error) {
 		}
 		end += 2
 	}
+
 	s.pos = len(s.text) - len(rest) + end + 1
 	if trim(s.untilSeparator()) != "" {
 		return "", errUnclosedQuote
@@ -438,7 +496,8 @@ func (s scanner) each(visit func(row) error) error {
 	var r row
 	for {
 		var err error
-		if r, err = s.next(r.cells); err != nil || len(r.cells) == 0 {
+		r, err = s.next(r.cells)
+		if err != nil || len(r.cells) == 0 {
 			return err
 		}
 		if err := visit(r); err != nil {

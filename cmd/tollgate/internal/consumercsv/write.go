@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/admin/spreadsheet"
@@ -26,6 +25,7 @@ func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 		}
 	}
 	names := slices.Sorted(maps.Keys(labels))
+
 	header := []string{columnID, columnTitle, columnPlan}
 	for _, name := range names {
 		header = append(header, columnLabel+name)
@@ -34,7 +34,9 @@ func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 	if hasSuspended {
 		header = append(header, columnSuspended)
 	}
-	hasExpiries := slices.ContainsFunc(list, func(c api.ConsumerRow) bool { return c.Expires != "" || len(c.ExpiresByKey) > 0 })
+	hasExpiries := slices.ContainsFunc(list, func(c api.ConsumerRow) bool {
+		return c.Expires != "" || len(c.ExpiresByKey) > 0
+	})
 	if hasExpiries && sums {
 		header = append(header, columnExpiry)
 	} else if hasExpiries {
@@ -43,11 +45,13 @@ func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 	if sums {
 		header = append(header, columnSHA256)
 	}
+
 	if _, err := io.WriteString(w, "\ufeff"); err != nil {
 		return err
 	}
 	out := csv.NewWriter(w)
 	_ = out.Write(header) // out keeps its first error
+
 	for _, c := range list {
 		cells := []string{protect(c.ID), protect(text(c.Name)), protect(text(c.Plan))}
 		for _, name := range names {
@@ -59,18 +63,24 @@ func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 		if hasExpiries {
 			cells = append(cells, c.Expires)
 		}
+
 		if !sums {
 			_ = out.Write(cells)
 			continue
 		}
-		for i := range max(1, len(c.SHA256)) {
-			sum := strings.Join(c.SHA256[min(i, len(c.SHA256)):min(i+1, len(c.SHA256))], "")
+
+		for i := range max(1, len(c.SHA256)) { // a consumer without keys still gets a row
+			sum := ""
+			if i < len(c.SHA256) {
+				sum = c.SHA256[i]
+			}
 			if hasExpiries {
 				cells[len(cells)-1] = cmp.Or(c.ExpiresByKey[sum], c.Expires)
 			}
 			_ = out.Write(append(slices.Clip(cells), sum))
 		}
 	}
+
 	out.Flush()
 	return out.Error()
 }
@@ -92,6 +102,7 @@ func WriteUsage(w io.Writer, u *api.Usage) error {
 	if _, err := io.WriteString(w, "\ufeff"); err != nil {
 		return err
 	}
+
 	header := []string{cmp.Or(u.By, "domain")}
 	switch u.By {
 	case "consumer":
@@ -106,28 +117,21 @@ func WriteUsage(w io.Writer, u *api.Usage) error {
 	if u.Running {
 		header = append(header, "provisional")
 	}
-	inDollars, prepaidInDollars := u.Unit == config.Microdollars, u.Prepaid != 0 && u.PrepaidUnit == config.Microdollars
+
+	inDollars := u.Unit == config.Microdollars
+	prepaidInDollars := u.Prepaid != 0 && u.PrepaidUnit == config.Microdollars
 	if inDollars {
 		header = append(header, "dollars", "lostDollars")
 	}
 	if prepaidInDollars {
 		header = append(header, "prepaidDollars")
 	}
+
 	out := csv.NewWriter(w)
 	_ = out.Write(header) // out keeps its first error
 	for _, g := range u.Groups {
-		cells := []string{spreadsheet.EscapeFormulas(g.Key)}
-		switch u.By {
-		case "":
-			cells[0] = spreadsheet.EscapeFormulas(u.Domain)
-		case "consumer":
-			cells = append(cells, spreadsheet.EscapeFormulas(g.Name))
-		case "key":
-			cells = append(cells, spreadsheet.EscapeFormulas(g.Name), spreadsheet.EscapeFormulas(g.KeyPrefix), spreadsheet.EscapeFormulas(g.KeyName))
-		}
-		for _, name := range u.Columns {
-			cells = append(cells, spreadsheet.EscapeFormulas(g.Column(name)))
-		}
+		cells := groupCells(u, g)
+
 		cells = append(cells, strconv.FormatInt(g.Units, 10), strconv.FormatInt(g.Lost, 10))
 		if u.Prepaid != 0 {
 			cells = append(cells, strconv.FormatInt(g.Prepaid, 10))
@@ -143,8 +147,28 @@ func WriteUsage(w io.Writer, u *api.Usage) error {
 		}
 		_ = out.Write(cells)
 	}
+
 	out.Flush()
 	return out.Error()
+}
+
+// groupCells returns the cells that identify a group in a usage report.
+func groupCells(u *api.Usage, g api.UsageGroup) []string {
+	escape := spreadsheet.EscapeFormulas
+	cells := []string{escape(g.Key)}
+	switch u.By {
+	case "":
+		cells[0] = escape(u.Domain)
+	case "consumer":
+		cells = append(cells, escape(g.Name))
+	case "key":
+		cells = append(cells, escape(g.Name), escape(g.KeyPrefix), escape(g.KeyName))
+	}
+
+	for _, name := range u.Columns {
+		cells = append(cells, escape(g.Column(name)))
+	}
+	return cells
 }
 
 // dollars spells millionths of a dollar as a number that a spreadsheet can sum.
@@ -156,17 +180,21 @@ func WriteBalances(w io.Writer, list []api.Balance) error {
 	if _, err := io.WriteString(w, "\ufeff"); err != nil {
 		return err
 	}
+
 	out := csv.NewWriter(w)
 	names := []string{"added", "paid", "reserved", "lost", "balance", "unpaid", "lostAllowance"}
-	header, inDollars := append([]string{"consumer"}, names...), len(list) > 0 && list[0].Unit == config.Microdollars
+	header := append([]string{"consumer"}, names...)
+	inDollars := len(list) > 0 && list[0].Unit == config.Microdollars
 	if inDollars {
 		for _, name := range names {
 			header = append(header, name+"Dollars")
 		}
 	}
 	_ = out.Write(header)
+
 	for _, b := range list {
-		cells, amounts := []string{spreadsheet.EscapeFormulas(b.Consumer)}, []uint64{b.Added, b.Paid, b.Reserved, b.Lost, b.Balance, b.Unpaid, b.LostAllowance}
+		cells := []string{spreadsheet.EscapeFormulas(b.Consumer)}
+		amounts := []uint64{b.Added, b.Paid, b.Reserved, b.Lost, b.Balance, b.Unpaid, b.LostAllowance}
 		for _, n := range amounts {
 			cells = append(cells, strconv.FormatUint(n, 10))
 		}
@@ -177,6 +205,7 @@ func WriteBalances(w io.Writer, list []api.Balance) error {
 		}
 		_ = out.Write(cells)
 	}
+
 	out.Flush()
 	return out.Error()
 }
