@@ -70,15 +70,19 @@ type session struct {
 func Run(ctx context.Context, cfg Config) (err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	s := &session{Config: cfg, out: &printer{w: cfg.Out, failed: cancel}}
 	files, err := s.files()
 	if err != nil {
 		return err
 	}
-	if s.ports, err = reserve(cfg.Port, cfg.Nodes, cfg.Public, s.isDemo()); err != nil {
+
+	s.ports, err = reserve(cfg.Port, cfg.Nodes, cfg.Public, s.isDemo())
+	if err != nil {
 		return err
 	}
 	defer s.ports.release()
+
 	dir, temporary, err := s.dataDir()
 	if err != nil {
 		return err
@@ -89,22 +93,24 @@ func Run(ctx context.Context, cfg Config) (err error) {
 			err = errors.Join(err, os.RemoveAll(dir))
 		}
 	}()
+
 	s.backend = serveBackend(s.ports.backend)
 	if s.ports.moved != "" {
 		s.out.printf("%s is in use, so the gateway is listening on port %d.\n", s.ports.moved, s.ports.first)
 	}
 	if err := s.start(ctx, dir); err != nil {
-		return ended(ctx, err)
+		return exitError(ctx, err)
 	}
+
 	s.api = &publisher{session: s, client: s.nodes[0].client()}
 	if err := s.putSecrets(ctx); err != nil {
-		return ended(ctx, err)
+		return exitError(ctx, err)
 	}
-	return ended(ctx, s.follow(ctx, files))
+	return exitError(ctx, s.follow(ctx, files))
 }
 
-// ended returns the reason a run ended, or nil if it was simply canceled.
-func ended(ctx context.Context, err error) error {
+// exitError returns the reason a run ended, or nil if it was simply canceled.
+func exitError(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		return cause
 	}
@@ -125,7 +131,8 @@ func (s *session) files() (files []*watchedFile, err error) {
 	if first == "" {
 		return nil, nil
 	}
-	what := "an OpenAPI or Swagger document, or a config file"
+
+	expected := "an OpenAPI or Swagger document, or a config file"
 	for _, path := range append([]string{first}, s.With...) {
 		info, err := os.Stat(path)
 		switch {
@@ -134,10 +141,11 @@ func (s *session) files() (files []*watchedFile, err error) {
 		case err != nil:
 			return nil, err
 		case info.IsDir():
-			return nil, fmt.Errorf("%s is a directory, but must be %s; if you mounted it into a container, check that the file exists on the host", path, what)
+			return nil, fmt.Errorf("%s is a directory, but must be %s; if you mounted it into a container, "+
+				"check that the file exists on the host", path, expected)
 		}
 		files = append(files, &watchedFile{path: path})
-		what = "a gateway file or an OpenAPI Overlay"
+		expected = "a gateway file or an OpenAPI Overlay"
 	}
 	return files, nil
 }
@@ -148,9 +156,11 @@ func (s *session) dataDir() (dir string, temporary bool, err error) {
 		dir, err = os.MkdirTemp("", "tollgate-dev-")
 		return dir, true, err
 	}
-	had, err := filepath.Glob(filepath.Join(s.DataDir, "n[1-9]"))
-	if err == nil && len(had) > s.Nodes {
-		err = fmt.Errorf("invalid --nodes %d: --data-dir %s contains %d nodes; use --nodes %d, or a different directory", s.Nodes, s.DataDir, len(had), len(had))
+
+	existing, err := filepath.Glob(filepath.Join(s.DataDir, "n[1-9]"))
+	if err == nil && len(existing) > s.Nodes {
+		err = fmt.Errorf("invalid --nodes %d: --data-dir %s contains %d nodes; use --nodes %d, or a different directory",
+			s.Nodes, s.DataDir, len(existing), len(existing))
 	}
 	return s.DataDir, false, err
 }
@@ -158,17 +168,19 @@ func (s *session) dataDir() (dir string, temporary bool, err error) {
 // follow deploys the API and redeploys it on every change, until ctx is canceled or a node fails.
 func (s *session) follow(ctx context.Context, files []*watchedFile) error {
 	changes := make(chan change)
-	switch {
-	case s.isDemo():
+	if s.isDemo() {
 		if err := s.api.publishDemo(ctx); err != nil {
 			return err
 		}
-	case s.Quick != nil:
-		s.out.printf("These flags are equivalent to the following file, which you can save as %s:\n\n%s\n", assembly.DefaultName, s.Quick.file().Text)
-		fallthrough
-	default:
-		go (&watcher{files: files, assemble: s.assembleIfNative}).follow(ctx, changes) // exits when ctx is canceled
+	} else {
+		if s.Quick != nil {
+			s.out.printf("These flags are equivalent to the following file, which you can save as %s:\n\n%s\n",
+				assembly.DefaultName, s.Quick.file().Text)
+		}
+		w := &watcher{files: files, assemble: s.assembleIfNative}
+		go w.follow(ctx, changes) // exits when ctx is canceled
 	}
+
 	died := make(chan error, len(s.nodes))
 	for _, n := range s.nodes {
 		go func() {
@@ -179,6 +191,7 @@ func (s *session) follow(ctx context.Context, files []*watchedFile) error {
 			}
 		}()
 	}
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -186,30 +199,33 @@ func (s *session) follow(ctx context.Context, files []*watchedFile) error {
 		case err := <-died:
 			return err
 		case c := <-changes:
-			if c.err != nil {
-				s.out.printf("%s: %v; %s\n", c.file, c.err, s.api.stays())
-				continue
-			}
-			if c.native != nil {
-				if err := s.api.publishNative(ctx, c.native); err != nil {
-					return err
-				}
-				continue
-			}
-			document, err := overlay.Merge(c.files[0], c.files[1:]...)
-			var problems overlay.Problems
-			if errors.As(err, &problems) {
-				s.out.printf("%s", lines("", problems)+s.api.stays()+"; fix the errors and save again\n")
-				continue
-			}
-			if err != nil {
-				return err
-			}
-			if err := s.api.publish(ctx, document); err != nil {
+			if err := s.reload(ctx, c); err != nil {
 				return err
 			}
 		}
 	}
+}
+
+// reload deploys the changed files, or prints what is wrong with them. An error ends the run.
+func (s *session) reload(ctx context.Context, c change) error {
+	if c.err != nil {
+		s.out.printf("%s: %v; %s\n", c.file, c.err, s.api.liveStatus())
+		return nil
+	}
+	if c.native != nil {
+		return s.api.publishNative(ctx, c.native)
+	}
+
+	document, err := overlay.Merge(c.files[0], c.files[1:]...)
+	var problems overlay.Problems
+	if errors.As(err, &problems) {
+		s.out.printf("%s", lines("", problems)+s.api.liveStatus()+"; fix the errors and save again\n")
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return s.api.publish(ctx, document)
 }
 
 // assembleIfNative returns the native file that the watched files amount to, or nil if they are in another format.
@@ -227,6 +243,7 @@ func (s *session) assembleIfNative(files []overlay.File) *assembled {
 func (s *session) stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
+
 	stopped := make(chan error, 1)
 	go func() {
 		err := stopNodes(ctx, s.nodes)
@@ -235,6 +252,7 @@ func (s *session) stop() error {
 		}
 		stopped <- err
 	}()
+
 	select {
 	case err := <-stopped:
 		return err

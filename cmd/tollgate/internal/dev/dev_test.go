@@ -371,19 +371,19 @@ func TestMissing(t *testing.T) {
 	if err := os.WriteFile(file, []byte("a"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if text, ok, err := w.look(now, true); !ok || string(text) != "a" {
+	if text, ok, err := w.poll(now, true); !ok || string(text) != "a" {
 		t.Errorf("at first: %s, %v", text, err)
 	}
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok, _ := w.look(now, false); ok {
+	if _, ok, _ := w.poll(now, false); ok {
 		t.Error("reported immediately")
 	}
-	if _, ok, err := w.look(now.Add(missingTime), false); !ok || err == nil {
+	if _, ok, err := w.poll(now.Add(missingTime), false); !ok || err == nil {
 		t.Error("not reported")
 	}
-	if _, ok, _ := w.look(now.Add(2*missingTime), false); ok {
+	if _, ok, _ := w.poll(now.Add(2*missingTime), false); ok {
 		t.Error("reported twice")
 	}
 }
@@ -397,7 +397,7 @@ func TestReplaced(t *testing.T) {
 	defer file.Close()
 	w := &watchedFile{path: fmt.Sprintf("/proc/self/fd/%d", file.Fd())}
 	now := time.Now()
-	if _, ok, err := w.look(now, true); !ok {
+	if _, ok, err := w.poll(now, true); !ok {
 		needs.Missing(t, "there is no /proc on this machine")
 	} else if err != nil {
 		t.Fatal(err)
@@ -405,8 +405,8 @@ func TestReplaced(t *testing.T) {
 	if err := os.Remove(file.Name()); err != nil {
 		t.Fatal(err)
 	}
-	_, _, _ = w.look(now, false)
-	if _, _, err := w.look(now.Add(time.Minute), false); err == nil || !strings.Contains(err.Error(), "mount its directory") {
+	_, _, _ = w.poll(now, false)
+	if _, _, err := w.poll(now.Add(time.Minute), false); err == nil || !strings.Contains(err.Error(), "mount its directory") {
 		t.Errorf("it says %v", err)
 	}
 }

@@ -32,17 +32,20 @@ func (p *publisher) guide(ctx context.Context, text []byte, opts reader.Options,
 		fmt.Fprintf(&b, "\nThis is its entire configuration:\n\n%s", demoFile(p.ports.backendURL()).Text)
 		b.WriteString("\nA second API, which is defined by a Swagger document, has the same limit:\n\n")
 	} else if len(p.With) > 0 {
-		fmt.Fprintf(&b, "%s is live with %s, and is reloaded whenever you save one of them. Try it:\n\n", p.name(), strings.Join(p.With, ", "))
+		fmt.Fprintf(&b, "%s is live with %s, and is reloaded whenever you save one of them. Try it:\n\n",
+			p.name(), strings.Join(p.With, ", "))
 	} else {
 		fmt.Fprintf(&b, "%s is live, and is reloaded whenever you save it. Try it:\n\n", p.name())
 	}
+
 	command, why := p.example(ctx, text, opts, saved.Key)
 	b.WriteString(p.atEachNode(command))
 	if why != "" {
 		fmt.Fprintf(&b, "\nThe gateway rejects this request: %s\n", why)
 	}
 	if p.File != "" && opts.Backend == p.ports.backendURL() {
-		b.WriteString("\nThe document has no backend, so a built-in one echoes each request. To use your own, add\n--endpoint-server URL.\n")
+		b.WriteString("\nThe document has no backend, so a built-in one echoes each request. To use your own, " +
+			"add\n--endpoint-server URL.\n")
 	}
 	return b.String() + p.closing()
 }
@@ -59,17 +62,21 @@ func (p *publisher) atEachNode(command string) (text string) {
 func (p *publisher) closing() string {
 	var b strings.Builder
 	if p.Public {
-		fmt.Fprintf(&b, "\nTo reach the API from outside the container, publish its port: docker run -p %d:%d …\n", p.ports.first, p.ports.first)
+		fmt.Fprintf(&b, "\nTo reach the API from outside the container, publish its port: docker run -p %d:%d …\n",
+			p.ports.first, p.ports.first)
 	} else {
 		fmt.Fprintf(&b, "\nThe console is at http://%s/console/\n", p.ports.nodes[0].admin)
 	}
+
 	switch {
 	case !p.isDemo():
 	case p.Public:
 		b.WriteString("To run your own API, mount its OpenAPI or Swagger document: -v \"$PWD/shop.yaml:/api.yaml\"\n")
 	default:
-		fmt.Fprintf(&b, "To run your own API: %s dev --backend URL --limit 100/m, or write a tollgate.yaml like the one above.\n", p.Program)
+		fmt.Fprintf(&b, "To run your own API: %s dev --backend URL --limit 100/m, "+
+			"or write a tollgate.yaml like the one above.\n", p.Program)
 	}
+
 	b.WriteString("Ctrl-C stops everything. Requests:\n\n")
 	return b.String()
 }
@@ -83,8 +90,7 @@ func (p *publisher) example(ctx context.Context, text []byte, opts reader.Option
 	}
 	endpoints := doc.API.Endpoints
 	slices.SortStableFunc(endpoints, func(a, b config.Endpoint) int { return effort(a) - effort(b) })
-	header := http.Header{}
-	curl := "curl "
+
 	if plugin := doc.API.Plugins.HMAC; plugin != nil { // each request needs a fresh signature
 		return p.Program + " sign --secret-key " + quoted(plugin.SecretKey) + " --curl " +
 			endpoints[0].Method + " " + quoted("URL/"+key+concrete(endpoints[0].Pattern)) + " | sh", ""
@@ -96,6 +102,9 @@ func (p *publisher) example(ctx context.Context, text []byte, opts reader.Option
 		}
 		return "curl " + credentials(plugin.From, token) + " " + quoted("URL/"+key+concrete(endpoints[0].Pattern)), ""
 	}
+
+	header := http.Header{}
+	curl := "curl "
 	if plugin := doc.API.Plugins.APIKey; plugin != nil {
 		name := cmp.Or(plugin.Header, config.DefaultAPIKeyHeader)
 		if secret, err := p.apiKey(ctx, key, exampleConsumer); err == nil {
@@ -103,18 +112,21 @@ func (p *publisher) example(ctx context.Context, text []byte, opts reader.Option
 			curl += "-H " + quoted(name+": "+secret) + " "
 		}
 	}
+
 	for _, e := range endpoints[:min(len(endpoints), maxTries)] {
 		path := "/" + key + concrete(e.Pattern)
-		this := curl + quoted("URL"+path)
+		candidate := curl + quoted("URL"+path)
 		if e.Method != http.MethodGet {
-			this = curl + "-X " + e.Method + " " + quoted("URL"+path)
+			candidate = curl + "-X " + e.Method + " " + quoted("URL"+path)
 		}
+
 		reason := p.rejection(ctx, e.Method, path, header)
 		if reason == "" {
-			return this, ""
+			return candidate, ""
 		}
 		if command == "" {
-			command, why = this, reason
+			command = candidate
+			why = reason
 		}
 	}
 	return command, why
@@ -129,6 +141,7 @@ func (p *publisher) token(plugin *config.JWT, e *config.Endpoint) string {
 	if len(plugin.Audience) > 0 {
 		token += " --claim " + quoted("aud="+plugin.Audience[0])
 	}
+
 	if e.Access != nil {
 		for _, way := range e.Access.Ways {
 			if way.Needs.Has(config.WithToken) && len(way.Scopes) > 0 {
@@ -151,14 +164,16 @@ func credentials(from, token string) string {
 const exampleConsumer = "example"
 
 // apiKey creates an example consumer and returns its API key.
-func (p *publisher) apiKey(ctx context.Context, domain, consumer string) (string, error) {
-	_ = p.client.Call(ctx, http.MethodDelete, api.ConsumerPath(domain, consumer), nil, nil) // may exist from an earlier run
-	if err := p.client.Call(ctx, http.MethodPut, api.ConsumerPath(domain, consumer), map[string]string{"name": "Example consumer from tollgate dev"}, nil); err != nil {
+func (p *publisher) apiKey(ctx context.Context, owner, consumer string) (string, error) {
+	_ = p.client.Call(ctx, http.MethodDelete, api.ConsumerPath(owner, consumer), nil, nil) // may exist from an earlier run
+	body := map[string]string{"name": "Example consumer from tollgate dev"}
+	if err := p.client.Call(ctx, http.MethodPut, api.ConsumerPath(owner, consumer), body, nil); err != nil {
 		return "", err
 	}
-	var made api.NewKey
-	err := p.client.Call(ctx, http.MethodPost, api.KeysPath(domain, consumer), nil, &made)
-	return made.Key, err
+
+	var created api.NewKey
+	err := p.client.Call(ctx, http.MethodPost, api.KeysPath(owner, consumer), nil, &created)
+	return created.Key, err
 }
 
 // effort ranks endpoints by how hard they are to call.
@@ -187,9 +202,11 @@ func concrete(pattern string) string {
 func (p *publisher) rejection(ctx context.Context, method, path string, header http.Header) string {
 	var e proxy.Explanation
 	rq := api.ExplainRequest{Method: method, URL: path, Headers: header, ClientIP: "127.0.0.1"}
-	if err := p.client.Call(ctx, http.MethodPost, api.ExplainPath, rq, &e); err != nil || e.Response == nil || e.Response.Status < 400 {
+	err := p.client.Call(ctx, http.MethodPost, api.ExplainPath, rq, &e)
+	if err != nil || e.Response == nil || e.Response.Status < 400 {
 		return ""
 	}
+
 	for _, f := range e.Plugins {
 		if f.Ends() {
 			return f.Reason

@@ -29,6 +29,7 @@ func (p *publisher) nativeGuide(ctx context.Context, entries []checked) string {
 		b.WriteString("The API is live.\n")
 	}
 	b.WriteString(overview(entries))
+
 	for i, e := range entries[:min(len(entries), maxExamples)] {
 		if e.Product {
 			break
@@ -58,11 +59,12 @@ func exclusiveSeller(entries []checked, api string) string {
 // overview lists the APIs and products with their limits.
 func overview(entries []checked) string {
 	var b strings.Builder
-	domains := make([]*config.API, len(entries))
+	apis := make([]*config.API, len(entries))
 	for i, e := range entries {
-		domains[i] = e.api
+		apis[i] = e.api
 	}
-	units := new(currency.Index).With(domains, nil)
+	units := new(currency.Index).With(apis, nil)
+
 	for _, e := range entries {
 		if e.Product {
 			fmt.Fprintf(&b, "  product %s\n", e.Name)
@@ -93,15 +95,18 @@ type sample struct {
 }
 
 // sampleOf returns a request for a route, preferring a URL that needs no Host header.
-func sampleOf(d *config.API, e *config.Endpoint) sample {
-	s, base := sample{method: cmp.Or(e.Method, http.MethodGet)}, "/"+d.Key
-	if d.OnlyPublicURLs && len(d.PublicURLs) > 0 {
-		u := d.PublicURLs[max(0, slices.IndexFunc(d.PublicURLs, func(u config.PublicURL) bool { return u.Host == "" }))]
-		s.host, base = strings.Replace(u.Host, "*", "www", 1), config.PublicURL{Path: u.Path}.Location()
+func sampleOf(api *config.API, e *config.Endpoint) sample {
+	s := sample{method: cmp.Or(e.Method, http.MethodGet)}
+	base := "/" + api.Key
+	if api.OnlyPublicURLs && len(api.PublicURLs) > 0 {
+		u := api.PublicURLs[max(0, slices.IndexFunc(api.PublicURLs, func(u config.PublicURL) bool { return u.Host == "" }))]
+		s.host = strings.Replace(u.Host, "*", "www", 1)
+		base = config.PublicURL{Path: u.Path}.Location()
 	}
+
 	base = strings.TrimSuffix(base, "/")
 	s.path = base + concrete(strings.TrimSuffix(e.Pattern, "/**"))
-	if s.path == base && (base == "" || d.RequireSlash) {
+	if s.path == base && (base == "" || api.RequireSlash) {
 		s.path += "/"
 	}
 	return s
@@ -126,36 +131,33 @@ func (s sample) url() string {
 }
 
 // nativeExample is like example, but for a native API. If product is set, the example's consumer belongs to it.
-func (p *publisher) nativeExample(ctx context.Context, d *config.API, product string) (command, why string) {
-	routes := slices.DeleteFunc(slices.Clone(d.Endpoints), func(e config.Endpoint) bool { return e.Closed })
+func (p *publisher) nativeExample(ctx context.Context, api *config.API, product string) (command, why string) {
+	routes := slices.DeleteFunc(slices.Clone(api.Endpoints), func(e config.Endpoint) bool { return e.Closed })
 	if len(routes) == 0 {
-		return sampleOf(d, &config.Endpoint{}).curl(""), nativeReasons[40401]
+		return sampleOf(api, &config.Endpoint{}).curl(""), nativeReasons[40401]
 	}
 	slices.SortStableFunc(routes, func(a, b config.Endpoint) int { return effort(a) - effort(b) })
-	if d.Plugins.LLM != nil { // such an API closes most paths, and this one costs nothing
+	if api.Plugins.LLM != nil { // such an API closes most paths, and this one costs nothing
 		routes = []config.Endpoint{{Method: http.MethodGet, Pattern: "/v1/models"}}
 	}
-	header, options, query := http.Header{}, "", ""
-	if key := d.Plugins.APIKey; key != nil {
-		owner, consumer := d.Key, exampleConsumer
+
+	header := http.Header{}
+	var options, query string
+	if key := api.Plugins.APIKey; key != nil {
+		owner := api.Key
+		consumer := exampleConsumer
 		if product != "" { // each of the product's APIs gets a consumer, so that no example replaces another's key
-			owner, consumer = product, exampleConsumer+"-"+d.Key
+			owner = product
+			consumer = exampleConsumer + "-" + api.Key
 		}
-		if secret, err := p.apiKey(ctx, owner, consumer); err == nil && key.Bearer {
-			header.Set("Authorization", "Bearer "+secret)
-			options = "-H " + quoted("Authorization: Bearer "+secret) + " "
-		} else if err == nil && key.Basic {
-			header.Set("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(secret+":")))
-			options = "-u " + quoted(secret+":") + " "
-		} else if err == nil && key.QueryOnly {
-			query = "?" + key.Query + "=" + url.QueryEscape(secret)
-		} else if err == nil {
-			header.Set(key.HeaderName(), secret)
-			options = "-H " + quoted(key.HeaderName()+": "+secret) + " "
+		secret, err := p.apiKey(ctx, owner, consumer)
+		if err == nil {
+			options, query = attachKey(header, key, secret)
 		}
 	}
+
 	for i := range routes[:min(len(routes), maxTries)] {
-		s := sampleOf(d, &routes[i])
+		s := sampleOf(api, &routes[i])
 		s.path += query
 		reason := p.rejection(ctx, s.method, s.url(), header)
 		if reason == "" {
@@ -163,15 +165,36 @@ func (p *publisher) nativeExample(ctx context.Context, d *config.API, product st
 		}
 		why = cmp.Or(why, reason)
 	}
-	first := sampleOf(d, &routes[0])
+
+	first := sampleOf(api, &routes[0])
 	first.path += query
-	switch jwt, hmac := d.Plugins.JWT, d.Plugins.HMAC; {
+	switch jwt, hmac := api.Plugins.JWT, api.Plugins.HMAC; {
 	case hmac != nil && first.host == "" && options == "":
-		return p.Program + " sign " + p.keyOption(hmac.SecretKey) + " --curl " + first.method + " " + quoted("URL"+first.path) + " | sh", ""
+		return p.Program + " sign " + p.keyOption(hmac.SecretKey) + " --curl " + first.method + " " +
+			quoted("URL"+first.path) + " | sh", ""
 	case jwt != nil && jwt.SecretKey != "":
 		return first.curl(options + credentials(jwt.From, "$("+p.token(jwt, &routes[0])+")") + " "), ""
 	case jwt != nil:
 		return first.curl(options + credentials(jwt.From, "YOUR-TOKEN") + " "), ""
 	}
 	return first.curl(options), why
+}
+
+// attachKey puts an API key where the plugin expects it. It either sets a header and returns the equivalent curl
+// options, or returns a query.
+func attachKey(header http.Header, key *config.APIKey, secret string) (options, query string) {
+	switch {
+	case key.Bearer:
+		header.Set("Authorization", "Bearer "+secret)
+		options = "-H " + quoted("Authorization: Bearer "+secret) + " "
+	case key.Basic:
+		header.Set("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(secret+":")))
+		options = "-u " + quoted(secret+":") + " "
+	case key.QueryOnly:
+		query = "?" + key.Query + "=" + url.QueryEscape(secret)
+	default:
+		header.Set(key.HeaderName(), secret)
+		options = "-H " + quoted(key.HeaderName()+": "+secret) + " "
+	}
+	return options, query
 }

@@ -43,6 +43,7 @@ func (q *Quick) file() overlay.File {
 	if q.OpenAPI != "" {
 		fields += `,"openapi":` + quote(q.OpenAPI)
 	}
+
 	var limits []string
 	for _, limit := range q.Limits {
 		limits = append(limits, quote(limit))
@@ -52,7 +53,11 @@ func (q *Quick) file() overlay.File {
 	} else if len(limits) > 1 {
 		fields += `,"limits":[` + strings.Join(limits, ",") + "]"
 	}
-	return overlay.File{Name: quickName, Text: append([]byte(native.SchemaComment), source.ToYAML(`{"apis":{"api":{`+fields+`}}}`)...)}
+
+	return overlay.File{
+		Name: quickName,
+		Text: append([]byte(native.SchemaComment), source.ToYAML(`{"apis":{"api":{`+fields+`}}}`)...),
+	}
 }
 
 // Check validates the backend and the limits, which cannot be corrected once the command is running.
@@ -62,6 +67,7 @@ func (q *Quick) Check() error {
 	if !errors.As(err, &problems) {
 		return err
 	}
+
 	rest, isLimit := strings.CutPrefix(problems[0].Path, "$.apis.api.limits")
 	if !isLimit {
 		return fmt.Errorf("invalid --backend: %s", printable(problems[0].Message))
@@ -103,6 +109,7 @@ func (p *publisher) check(file *assembled) (entries []checked, problems overlay.
 		message := "--endpoint-server works only on a file with one API; set backend in the file instead"
 		return nil, file.Entries[0].Locate([]config.Problem{{Path: "$", Message: message}})
 	}
+
 	var docs []*reader.Document
 	for _, e := range file.Entries {
 		opts := node.ParseOptions()
@@ -116,8 +123,10 @@ func (p *publisher) check(file *assembled) (entries []checked, problems overlay.
 			problems = append(problems, e.Locate(found)...)
 			continue
 		}
-		entries, docs = append(entries, checked{e, opts, doc.API}), append(docs, doc)
+		entries = append(entries, checked{e, opts, doc.API})
+		docs = append(docs, doc)
 	}
+
 	for i, report := range new(currency.Index).Check(docs, nil, nil) {
 		problems = append(problems, entries[i].Locate(report.Problems)...)
 	}
@@ -128,6 +137,7 @@ func (p *publisher) check(file *assembled) (entries []checked, problems overlay.
 // invalid, it prints the errors and changes nothing. It only returns an error if the nodes fail.
 func (p *publisher) publishNative(ctx context.Context, file *assembled) error {
 	entries, problems := p.check(file)
+
 	var live []catalog.Summary
 	err := retry(ctx, func(ctx context.Context) error {
 		return p.client.Call(ctx, http.MethodGet, api.DomainsPath, nil, &live)
@@ -135,6 +145,7 @@ func (p *publisher) publishNative(ctx context.Context, file *assembled) error {
 	if err != nil {
 		return fmt.Errorf("deploying %s: %w", p.name(), err)
 	}
+
 	changes := p.changes(entries)
 	if problems == nil {
 		for i, conflicts := range rollout.Conflicts(changes, live)[:len(entries)] {
@@ -142,31 +153,33 @@ func (p *publisher) publishNative(ctx context.Context, file *assembled) error {
 		}
 	}
 	if len(problems) > 0 {
-		p.out.printf("%s%s; fix the errors and save again\n", lines("", problems), p.stays())
+		p.out.printf("%s%s; fix the errors and save again\n", lines("", problems), p.liveStatus())
 		return nil
 	}
+
 	for _, i := range rollout.Order(changes, live) {
 		if changes[i].Delete {
 			err = p.remove(ctx, changes[i].Key)
 		} else {
 			err = p.deploy(ctx, entries[i])
 		}
+
 		var rejected *api.Error
 		if errors.As(err, &rejected) && rejected.Status < http.StatusInternalServerError && !changes[i].Delete {
-			p.out.printf("%s%s was not deployed; fix the errors and save again\n", lines("", entries[i].Locate(problemsOf(rejected))), printable(changes[i].Key))
+			p.out.printf("%s%s was not deployed; fix the errors and save again\n",
+				lines("", entries[i].Locate(problemsOf(rejected))), printable(changes[i].Key))
 			return nil
 		} else if err != nil {
 			return fmt.Errorf("deploying %s: %w", p.name(), err)
 		}
 	}
+
 	p.key = ""
 	if p.guided {
 		p.out.printf("%s was reloaded\n%s", p.name(), overview(entries))
-	} else {
-		p.guided = !p.isDemo()
-		if p.guided {
-			p.out.printf("%s", p.nativeGuide(ctx, entries))
-		}
+	} else if !p.isDemo() {
+		p.guided = true
+		p.out.printf("%s", p.nativeGuide(ctx, entries))
 	}
 	return nil
 }
@@ -177,10 +190,18 @@ func (p *publisher) changes(entries []checked) (changes []rollout.Change) {
 	if p.key != "" && !slices.Contains(gone, p.key) {
 		gone = append(gone, p.key)
 	}
+
 	for _, e := range entries {
-		changes = append(changes, rollout.Change{Key: e.Name, URLs: e.api.PublicURLStrings(), OnlyURLs: e.api.OnlyPublicURLs, Product: e.Product, Native: true})
+		changes = append(changes, rollout.Change{
+			Key:      e.Name,
+			URLs:     e.api.PublicURLStrings(),
+			OnlyURLs: e.api.OnlyPublicURLs,
+			Product:  e.Product,
+			Native:   true,
+		})
 		gone = slices.DeleteFunc(gone, func(key string) bool { return key == e.Name })
 	}
+
 	for _, key := range gone {
 		changes = append(changes, rollout.Change{Key: key, Delete: true})
 	}

@@ -30,8 +30,8 @@ const (
 	readyInterval = 10 * time.Millisecond
 	// drain is how long shutdown waits for in-flight requests.
 	drain = time.Second
-	// callTimeout is the timeout for an admin API request.
-	callTimeout = 40 * time.Second
+	// adminTimeout is the timeout for an admin API request.
+	adminTimeout = 40 * time.Second
 )
 
 // running is a running node.
@@ -44,36 +44,49 @@ type running struct {
 // client returns a client for the node's admin API. It ignores the environment, since the node is local and
 // needs no token.
 func (r *running) client() *api.Client {
-	return &api.Client{URL: r.node.AdminURL(), HTTP: &http.Client{Timeout: callTimeout, Transport: &http.Transport{}, CheckRedirect: api.NoRedirect}}
+	return &api.Client{
+		URL:  r.node.AdminURL(),
+		HTTP: &http.Client{Timeout: adminTimeout, Transport: &http.Transport{}, CheckRedirect: api.NoRedirect},
+	}
 }
 
 // start starts the nodes and waits until all are ready. They form a cluster the same way as in production.
 func (s *session) start(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
+
 	var admins []string
 	if s.Nodes > 1 {
 		for _, a := range s.ports.nodes {
 			admins = append(admins, "http://"+a.admin)
 		}
 	}
+
 	for i, a := range s.ports.nodes {
 		r := &running{id: fmt.Sprintf("n%d", i+1), at: a}
 		cfg := settings()
-		cfg.ID, cfg.DataDir = r.id, filepath.Join(dir, r.id)
-		cfg.Listen, cfg.Admin, cfg.Cluster = a.listen, a.admin, a.cluster
+		cfg.ID = r.id
+		cfg.DataDir = filepath.Join(dir, r.id)
+		cfg.Listen = a.listen
+		cfg.Admin = a.admin
+		cfg.Cluster = a.cluster
 		cfg.AdvertiseListen = strings.TrimPrefix(a.url(), "http://")
-		cfg.Bootstrap, cfg.Join = true, admins
+		cfg.Bootstrap = true
+		cfg.Join = admins
 		cfg.Network = s.ports
-		cfg.Version, cfg.SecretKeys = s.Version, &s.vault
+		cfg.Version = s.Version
+		cfg.SecretKeys = &s.vault
 		cfg.Logger = slog.New(slog.NewTextHandler(s.out, &slog.HandlerOptions{Level: slog.LevelError}))
 		cfg.AccessLogTo = &requests{out: s.out, native: &s.native, node: r.id, many: s.Nodes > 1}
+
 		var err error
-		if r.node, err = node.Open(ctx, cfg); err != nil {
+		r.node, err = node.Open(ctx, cfg)
+		if err != nil {
 			return fmt.Errorf("node %s failed to start: %w", r.id, err)
 		}
 		s.nodes = append(s.nodes, r)
 	}
+
 	for _, r := range s.nodes {
 		if err := r.awaitReady(ctx); err != nil {
 			return err
@@ -96,15 +109,16 @@ func settings() (cfg node.Config) {
 
 // awaitReady waits until the node serves clients.
 func (r *running) awaitReady(ctx context.Context) error {
-	look := time.NewTicker(readyInterval)
-	defer look.Stop()
+	ticker := time.NewTicker(readyInterval)
+	defer ticker.Stop()
 	for !r.node.Ready() {
 		select {
 		case <-r.node.Done():
 			return fmt.Errorf("node %s stopped unexpectedly: %w", r.id, r.node.Err())
 		case <-ctx.Done():
-			return errors.Join(fmt.Errorf("node %s is not ready after %v", r.id, startTimeout), r.client().CheckReady(context.WithoutCancel(ctx)))
-		case <-look.C:
+			timedOut := fmt.Errorf("node %s is not ready after %v", r.id, startTimeout)
+			return errors.Join(timedOut, r.client().CheckReady(context.WithoutCancel(ctx)))
+		case <-ticker.C:
 		}
 	}
 	return nil
@@ -128,10 +142,10 @@ func stopNodes(ctx context.Context, nodes []*running) error {
 // The first node uses the default ports of `tollgate node`. Other ports keep the same offsets from the client
 // port.
 const (
-	defaultPort = 8001
-	toAdmin     = 1000  // 9001
-	toCluster   = -1000 // 7001
-	toBackend   = 99    // 8100
+	defaultPort   = 8001
+	adminOffset   = 1000  // 9001
+	clusterOffset = -1000 // 7001
+	backendOffset = 99    // 8100
 	// If the ports are in use, the reserve function tries again with port numbers that are nextPorts higher.
 	// The attempts constant limits how often it tries.
 	nextPorts = 10
@@ -160,6 +174,7 @@ func reserve(port, nodes int, public, demo bool) (*ports, error) {
 		p := &ports{first: port}
 		return p, p.openAll(nodes, public, demo, true)
 	}
+
 	moved := ""
 	for i := range attempts {
 		p := &ports{first: defaultPort + i*nextPorts, moved: moved}
@@ -172,7 +187,8 @@ func reserve(port, nodes int, public, demo bool) (*ports, error) {
 			moved = taken.address
 		}
 	}
-	return nil, fmt.Errorf("ports %d to %d are in use; choose a different one with --port", defaultPort, defaultPort+attempts*nextPorts)
+	return nil, fmt.Errorf("ports %d to %d are in use; choose a different one with --port",
+		defaultPort, defaultPort+attempts*nextPorts)
 }
 
 // takenError means that an address is already in use.
@@ -191,26 +207,31 @@ func (p *ports) openAll(nodes int, public, demo, anyOther bool) (err error) {
 			p.release()
 		}
 	}()
+
 	host := "127.0.0.1"
 	if public {
 		host = "0.0.0.0"
 	}
 	for i := range nodes {
 		var a addresses
-		if a.listen, err = p.listen(host, p.first+i, false); err != nil {
+		a.listen, err = p.listen(host, p.first+i, false)
+		if err != nil {
 			return err
 		}
-		if a.admin, err = p.listen("127.0.0.1", p.first+i+toAdmin, anyOther); err != nil {
+		a.admin, err = p.listen("127.0.0.1", p.first+i+adminOffset, anyOther)
+		if err != nil {
 			return err
 		}
-		if a.cluster, err = p.listen("127.0.0.1", p.first+i+toCluster, anyOther); err != nil {
+		a.cluster, err = p.listen("127.0.0.1", p.first+i+clusterOffset, anyOther)
+		if err != nil {
 			return err
 		}
 		p.nodes = append(p.nodes, a)
 	}
+
 	port := 0 // only the demo backend has a preferred port
 	if demo {
-		port = p.first + toBackend
+		port = p.first + backendOffset
 	}
 	address, err := p.listen("127.0.0.1", port, true)
 	if err != nil {
@@ -233,6 +254,7 @@ func (p *ports) listen(host string, port int, orAny bool) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("--port: cannot listen on %s: %w", address, err)
 	}
+
 	_, number, _ := net.SplitHostPort(ln.Addr().String()) // a listener's address always parses
 	address = net.JoinHostPort(host, number)
 	p.open[address] = ln
@@ -297,7 +319,12 @@ type received struct {
 // serveBackend serves on ln until close is called.
 func serveBackend(ln net.Listener) *backend {
 	b := &backend{}
-	b.server = &http.Server{Handler: b, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second, IdleTimeout: time.Minute}
+	b.server = &http.Server{
+		Handler:      b,
+		ReadTimeout:  10 * time.Second,
+		WriteTimeout: 10 * time.Second,
+		IdleTimeout:  time.Minute,
+	}
 	b.wg.Go(func() { _ = b.server.Serve(ln) }) // returns on close
 	return b
 }
@@ -314,12 +341,14 @@ func (b *backend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+
 	headers := map[string]string{"Host": r.Host}
 	for name, values := range r.Header {
 		headers[name] = strings.Join(values, ", ")
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(received{b.arrived.Add(1), r.Method, r.RequestURI, headers}) // the client may have disconnected
+	body := received{b.arrived.Add(1), r.Method, r.RequestURI, headers}
+	_ = json.NewEncoder(w).Encode(body) // the client may have disconnected
 }
 
 func (b *backend) close() {

@@ -43,17 +43,20 @@ type publisher struct {
 func (p *publisher) publish(ctx context.Context, document *overlay.Document) error {
 	text := document.Text
 	if toast.IsProduct(text) {
-		p.out.printf("%s is a product, which cannot serve requests by itself; run dev with an API, then add the product with `tollgate import --deploy`\n", p.name())
+		p.out.printf("%s is a product, which cannot serve requests by itself; run dev with an API, "+
+			"then add the product with `tollgate import --deploy`\n", p.name())
 		return nil
 	}
+
 	opts := p.complete(text)
 	saved, err := p.save(ctx, text, opts)
-	if api.StatusOf(err) == http.StatusConflict && p.isMoved(ctx, text, opts) {
+	if api.StatusOf(err) == http.StatusConflict && p.isRenamed(ctx, text, opts) {
 		if err := p.remove(ctx, p.key); err != nil {
 			return err
 		}
 		saved, err = p.save(ctx, text, opts)
 	}
+
 	var rejected *api.Error
 	if errors.As(err, &rejected) && rejected.Status < http.StatusInternalServerError {
 		p.out.printf("%s", p.validationErrors(document, rejected))
@@ -62,6 +65,7 @@ func (p *publisher) publish(ctx context.Context, document *overlay.Document) err
 	if err != nil {
 		return fmt.Errorf("deploying %s: %w", p.name(), err)
 	}
+
 	former := append(p.native.keys(), p.key) // the file may have been native before
 	p.key = saved.Key
 	p.native.set(saved.Key, nil)
@@ -73,6 +77,7 @@ func (p *publisher) publish(ctx context.Context, document *overlay.Document) err
 			return err
 		}
 	}
+
 	p.out.printf("%s", lines("warning: ", document.Locate(saved.Warnings)))
 	if !p.guided {
 		p.guided = true
@@ -88,38 +93,51 @@ func (p *publisher) publishDemo(ctx context.Context) error {
 	if err := p.publishNative(ctx, p.assemble(demoFile(p.ports.backendURL()))); err != nil {
 		return err
 	}
+
 	text := demoDocument(p.ports.backendURL())
 	opts := p.complete(text)
 	saved, err := p.save(ctx, text, opts)
 	if err != nil {
 		return fmt.Errorf("deploying %s: %w", p.name(), err)
 	}
-	p.out.printf("%s%s", lines("warning: ", overlay.Plain(overlay.File{Text: text}).Locate(saved.Warnings)), p.guide(ctx, text, opts, saved))
+
+	warnings := overlay.Plain(overlay.File{Text: text}).Locate(saved.Warnings)
+	p.out.printf("%s%s", lines("warning: ", warnings), p.guide(ctx, text, opts, saved))
 	return nil
 }
 
-// isMoved reports whether a conflict only means that the API was renamed. After a rename, the public URLs still
+// isRenamed reports whether a conflict only means that the API was renamed. After a rename, the public URLs still
 // belong to the API with the old name, which must be deleted first. The spec is known to be valid, or it would
 // not have reached the conflict check.
-func (p *publisher) isMoved(ctx context.Context, text []byte, opts reader.Options) bool {
+func (p *publisher) isRenamed(ctx context.Context, text []byte, opts reader.Options) bool {
 	doc, err := formats.Parse(text, opts)
 	if err != nil || p.key == "" || doc.API.Key == p.key {
 		return false
 	}
+
 	var list []catalog.Summary
 	if err := p.client.Call(ctx, http.MethodGet, api.DomainsPath, nil, &list); err != nil {
 		return false
 	}
-	return !slices.ContainsFunc(list, func(other catalog.Summary) bool {
-		return other.Key != p.key && other.Key != doc.API.Key && other.DeployedRevision != nil && slices.ContainsFunc(other.PublicURLs, func(u string) bool {
-			return slices.ContainsFunc(doc.API.PublicURLs, func(own config.PublicURL) bool { return config.LocationOf(u) == config.LocationOf(own.String()) })
+
+	inSpec := func(u string) bool {
+		return slices.ContainsFunc(doc.API.PublicURLs, func(wanted config.PublicURL) bool {
+			return config.LocationOf(u) == config.LocationOf(wanted.String())
 		})
+	}
+	return !slices.ContainsFunc(list, func(other catalog.Summary) bool {
+		unrelated := other.Key != p.key && other.Key != doc.API.Key
+		return unrelated && other.DeployedRevision != nil && slices.ContainsFunc(other.PublicURLs, inSpec)
 	})
 }
 
 // remove deletes the API under its old name after a rename.
 func (p *publisher) remove(ctx context.Context, key string) error {
-	_, err := p.client.Do(ctx, api.Request{Method: http.MethodDelete, Path: api.DomainPath(key), Query: url.Values{"confirm": {key}}})
+	_, err := p.client.Do(ctx, api.Request{
+		Method: http.MethodDelete,
+		Path:   api.DomainPath(key),
+		Query:  url.Values{"confirm": {key}},
+	})
 	if err != nil && api.StatusOf(err) != http.StatusNotFound {
 		return fmt.Errorf("removing the API under its old name %s: %w", key, err)
 	}
@@ -139,6 +157,7 @@ func (p *publisher) complete(text []byte) reader.Options {
 	if err == nil {
 		_, err = formats.Parse(text, opts)
 	}
+
 	var problems config.Problems
 	errors.As(err, &problems)
 	for _, problem := range problems { // the messages name the flags that would supply the missing values
@@ -146,7 +165,9 @@ func (p *publisher) complete(text []byte) reader.Options {
 			name := strings.ToLower(strings.TrimSuffix(p.name(), filepath.Ext(p.name())))
 			opts.Key = cmp.Or(strings.Trim(notKey.ReplaceAllString(name, "-"), "-"), "api")
 		}
-		if opts.Backend == "" && (strings.Contains(problem.Message, "--backend") || strings.Contains(problem.Message, "--endpoint-server")) {
+		needsBackend := strings.Contains(problem.Message, "--backend") ||
+			strings.Contains(problem.Message, "--endpoint-server")
+		if opts.Backend == "" && needsBackend {
 			opts.Backend = p.ports.backendURL()
 		}
 	}
@@ -159,8 +180,15 @@ func (p *publisher) save(ctx context.Context, text []byte, opts reader.Options) 
 	if opts.Key != "" {
 		query.Set("key", opts.Key)
 	}
+
 	err = retry(ctx, func(ctx context.Context) error {
-		response, err := p.client.Do(ctx, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: text, Files: append([]string{p.name()}, p.With...)})
+		response, err := p.client.Do(ctx, api.Request{
+			Method: http.MethodPost,
+			Path:   api.DomainsPath,
+			Query:  query,
+			Body:   text,
+			Files:  append([]string{p.name()}, p.With...),
+		})
 		if err != nil {
 			return err
 		}
@@ -188,7 +216,7 @@ func retry(ctx context.Context, request func(context.Context) error) error {
 
 // validationErrors formats a spec's errors, followed by what is being served in the meantime.
 func (p *publisher) validationErrors(document *overlay.Document, rejected *api.Error) string {
-	return lines("", document.Locate(problemsOf(rejected))) + p.stays() + "; fix the errors and save again\n"
+	return lines("", document.Locate(problemsOf(rejected))) + p.liveStatus() + "; fix the errors and save again\n"
 }
 
 // problemsOf returns the problems in a node's rejection, or its message as the only problem.
@@ -200,8 +228,8 @@ func problemsOf(rejected *api.Error) []config.Problem {
 	return []config.Problem{{Path: "$", Message: message}}
 }
 
-// stays describes what is served while the spec is invalid.
-func (p *publisher) stays() string {
+// liveStatus describes what is served while the spec is invalid.
+func (p *publisher) liveStatus() string {
 	if p.key == "" && len(p.native.keys()) == 0 {
 		return "nothing is live yet"
 	}

@@ -52,17 +52,21 @@ func (r *requests) Write(text []byte) (int, error) {
 			break
 		}
 		r.rest = rest
+
 		var e entry
 		if err := json.Unmarshal(line, &e); err != nil {
 			return len(text), err
 		}
-		e.api, e.product = r.native.get(e.API), r.native.get(e.Product)
+		e.api = r.native.get(e.API)
+		e.product = r.native.get(e.Product)
+
 		lines.WriteString(e.Time.Local().Format("15:04:05  "))
 		if r.many {
 			lines.WriteString(r.node + "  ")
 		}
 		lines.WriteString(e.String() + "\n")
 	}
+
 	if lines.Len() > 0 {
 		r.out.printf("%s", lines.String())
 	}
@@ -197,29 +201,34 @@ func (e entry) nativeReason() string {
 
 // exceeded describes the limits that can have rejected the request. The access log only has their level.
 func (e entry) exceeded(concurrency bool) string {
-	owner, of, route := "the API", e.api, ""
+	owner := "the API"
+	ownerConfig := e.api
+	route := ""
 	switch e.QuotaLevel {
 	case "product":
-		owner, of = "the product "+printable(e.Product), e.product
+		owner = "the product " + printable(e.Product)
+		ownerConfig = e.product
 	case "endpoint":
 		route = e.Endpoint
 		if concurrency { // an MCP tool has only quotas
 			route, _ = config.SplitToolID(route)
 		}
-		if i := slices.IndexFunc(of.Endpoints, func(p config.Endpoint) bool { return p.ID() == e.Endpoint }); i >= 0 {
-			route = of.Endpoints[i].RouteID()
+		if i := slices.IndexFunc(ownerConfig.Endpoints, func(p config.Endpoint) bool { return p.ID() == e.Endpoint }); i >= 0 {
+			route = ownerConfig.Endpoints[i].RouteID()
 		}
 		owner = "the route " + printable(route)
 	}
+
 	var limits []string
-	if of != nil {
-		units := new(currency.Index).With([]*config.API{of}, nil)
-		for _, l := range of.AllLimits() {
+	if ownerConfig != nil {
+		units := new(currency.Index).With([]*config.API{ownerConfig}, nil)
+		for _, l := range ownerConfig.AllLimits() {
 			if l.Endpoint == route && l.InFlight == concurrency && !l.Shadow && !l.Meter {
-				limits = append(limits, units.OfLimit(of.Key, &l).SpellLimit(&l, l.Max))
+				limits = append(limits, units.OfLimit(ownerConfig.Key, &l).SpellLimit(&l, l.Max))
 			}
 		}
 	}
+
 	if limits == nil {
 		return owner + " has reached a limit"
 	}
@@ -229,7 +238,7 @@ func (e entry) exceeded(concurrency bool) string {
 // printable replaces control characters in client input.
 func printable(text string) string {
 	return strings.Map(func(c rune) rune {
-		if c < ' ' || c >= 0x7f && c < 0xa0 {
+		if c < ' ' || (c >= 0x7f && c < 0xa0) {
 			return '?'
 		}
 		return c

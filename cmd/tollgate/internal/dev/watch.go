@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// look is the polling interval. File notifications don't work for network file systems or container mounts.
-	look = 100 * time.Millisecond
+	// pollInterval is how often files are checked. Notifications don't work for network file systems or container
+	// mounts.
+	pollInterval = 100 * time.Millisecond
 	// settleTime is how long a file must be unchanged before it is read, because editors may truncate it or write it
 	// in pieces.
 	settleTime = 250 * time.Millisecond
@@ -30,10 +31,10 @@ const (
 type watchedFile struct {
 	path string
 
-	info  os.FileInfo // the latest stat, or nil if the file is missing
-	since time.Time   // when info last changed
-	told  bool        // whether this state has been read or reported
-	text  []byte      // the latest content
+	info    os.FileInfo // the latest stat, or nil if the file is missing
+	since   time.Time   // when info last changed
+	handled bool        // whether this state has been read or reported
+	text    []byte      // the latest content
 }
 
 // change is either the files' new contents or an error reading one of them.
@@ -56,15 +57,17 @@ func (w *watcher) load() (c change) {
 	for _, f := range w.files {
 		c.files = append(c.files, overlay.File{Name: f.path, Text: f.text})
 	}
+
 	w.named = nil
 	c.native = w.assemble(c.files)
 	if c.native == nil {
 		return c
 	}
+
 	for _, f := range c.native.Named {
-		if !slices.ContainsFunc(w.files, func(own *watchedFile) bool { return filepath.Clean(own.path) == f.Name }) {
-			// The first look compares the file with what was assembled, so no change in between is missed.
-			w.named = append(w.named, &watchedFile{path: f.Name, text: f.Text, since: time.Now(), told: f.Text == nil})
+		if !slices.ContainsFunc(w.files, func(given *watchedFile) bool { return filepath.Clean(given.path) == f.Name }) {
+			// The first poll compares the file with what was assembled, so no change in between is missed.
+			w.named = append(w.named, &watchedFile{path: f.Name, text: f.Text, since: time.Now(), handled: f.Text == nil})
 		}
 	}
 	return c
@@ -73,30 +76,18 @@ func (w *watcher) load() (c change) {
 // follow sends the files' contents initially and after each change, until ctx is canceled. It waits for all
 // files to settle, because programs often write several together.
 func (w *watcher) follow(ctx context.Context, changes chan<- change) {
-	tick := time.NewTicker(look)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
+
 	changed := true
 	for first := true; ; first = false {
-		var found []change
-		settled := true
-		for _, f := range w.files {
-			text, ok, err := f.look(time.Now(), first)
-			if err != nil {
-				found = append(found, change{file: f.path, err: err})
-			}
-			changed, settled = changed || ok && text != nil, settled && f.told && f.text != nil
-		}
-		for _, f := range w.named { // if one cannot be read, assembling reports it with the line that names it
-			had := f.text != nil
-			text, ok, err := f.look(time.Now(), false)
-			if err != nil && f.text != nil {
-				found = append(found, change{file: f.path, err: err})
-			}
-			changed, settled = changed || ok && (text != nil || had && f.text == nil), settled && f.told
-		}
+		found, modified, settled := w.poll(first)
+		changed = changed || modified
 		if changed && settled {
-			changed, found = false, append(found, w.load())
+			changed = false
+			found = append(found, w.load())
 		}
+
 		for _, c := range found {
 			select {
 			case changes <- c:
@@ -112,31 +103,68 @@ func (w *watcher) follow(ctx context.Context, changes chan<- change) {
 	}
 }
 
-// look returns the file's content if it has changed since the last call, or an error if it is unreadable. The
+// poll checks every file once. It returns the errors to report, whether any content has changed, and whether all
+// files are ready to be loaded.
+func (w *watcher) poll(first bool) (failures []change, modified, settled bool) {
+	settled = true
+	for _, f := range w.files {
+		text, ok, err := f.poll(time.Now(), first)
+		if err != nil {
+			failures = append(failures, change{file: f.path, err: err})
+		}
+		if ok && text != nil {
+			modified = true
+		}
+		settled = settled && f.handled && f.text != nil
+	}
+
+	for _, f := range w.named { // if one cannot be read, assembling reports it with the line that names it
+		wasReadable := f.text != nil
+		text, ok, err := f.poll(time.Now(), false)
+		if err != nil && f.text != nil {
+			failures = append(failures, change{file: f.path, err: err})
+		}
+		becameUnreadable := wasReadable && f.text == nil
+		if ok && (text != nil || becameUnreadable) {
+			modified = true
+		}
+		settled = settled && f.handled
+	}
+	return failures, modified, settled
+}
+
+// poll returns the file's content if it has changed since the last call, or an error if it is unreadable. The
 // first call does not wait for the file to settle.
-func (w *watchedFile) look(now time.Time, first bool) (changed []byte, ok bool, err error) {
+func (w *watchedFile) poll(now time.Time, first bool) (changed []byte, ok bool, err error) {
 	info, err := os.Stat(w.path)
 	if err != nil {
 		info = nil
 	}
 	if !same(w.info, info) {
-		w.info, w.since, w.told = info, now, false
+		w.info = info
+		w.since = now
+		w.handled = false
 	}
+
 	wait := settleTime
 	if info == nil {
 		wait = missingTime
 	}
-	if w.told || !first && now.Sub(w.since) < wait {
+	settling := !first && now.Sub(w.since) < wait
+	if w.handled || settling {
 		return nil, false, nil
 	}
-	w.told = true
+
+	w.handled = true
 	if info == nil {
 		w.text = nil
 		return nil, true, errors.New("cannot be read: " + plainError(err))
 	}
 	if replaced(info) {
-		return nil, true, errors.New("can no longer be watched, because it was replaced outside the container; mount its directory instead, and run `dev FILE`")
+		return nil, true, errors.New("can no longer be watched, because it was replaced outside the container; " +
+			"mount its directory instead, and run `dev FILE`")
 	}
+
 	text, err := readDocument(w.path)
 	switch {
 	case err != nil:
