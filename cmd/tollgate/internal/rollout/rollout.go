@@ -69,26 +69,40 @@ func (o *occupants) obstacles(c Change) (list []obstacle) {
 	if c.Product || c.Delete {
 		return nil
 	}
+
 	for _, u := range c.URLs {
 		for _, other := range o.urls[config.LocationOf(u)] {
-			list = append(list, obstacle{key: other, reason: fmt.Sprintf("%s is also a URL of the API %s; a URL can belong to only one API", u, other)})
+			list = append(list, obstacle{
+				key:    other,
+				reason: fmt.Sprintf("%s is also a URL of the API %s; a URL can belong to only one API", u, other),
+			})
 		}
 		if other := firstSegment(u); o.names[other] {
-			list = append(list, obstacle{key: other, reason: fmt.Sprintf("%s begins with the name of the API %s; choose another path, or add a host", u, other)})
+			list = append(list, obstacle{
+				key:    other,
+				reason: fmt.Sprintf("%s begins with the name of the API %s; choose another path, or add a host", u, other),
+			})
 		}
 	}
+
 	for _, other := range o.prefixes[c.Key] {
 		if !c.OnlyURLs {
-			list = append(list, obstacle{other, fmt.Sprintf("the API %s has a URL that begins with /%s; change that URL, or choose another name", other, c.Key), true})
+			list = append(list, obstacle{
+				key:    other,
+				reason: fmt.Sprintf("the API %s has a URL that begins with /%s; change that URL, or choose another name", other, c.Key),
+				byName: true,
+			})
 		}
 	}
+
 	return slices.DeleteFunc(list, func(b obstacle) bool { return b.key == c.Key })
 }
 
 // Conflicts returns, for each change, the conflicts that would remain after all changes. It checks only native
 // APIs, because its paths and messages use that format's keys.
 func Conflicts(changes []Change, live []catalog.Summary) [][]config.Problem {
-	after, changed := newOccupants(), map[string]bool{}
+	after := newOccupants()
+	changed := map[string]bool{}
 	for _, c := range changes {
 		changed[c.Key] = true
 		if !c.Product && !c.Delete {
@@ -100,6 +114,7 @@ func Conflicts(changes []Change, live []catalog.Summary) [][]config.Problem {
 			after.add(d.Key, d.PublicURLs, usesName(&d))
 		}
 	}
+
 	problems := make([][]config.Problem, len(changes))
 	for i, c := range changes {
 		for _, b := range after.obstacles(c) {
@@ -132,6 +147,7 @@ func enclosed(changes []Change) []int {
 			}
 		}
 	}
+
 	counts := make([]int, len(changes))
 	for i, c := range changes {
 		others := map[string]bool{}
@@ -158,6 +174,7 @@ func enclosing(url string) (locations []string) {
 			hosts = append(hosts, "*"+host[i:])
 		}
 	}
+
 	for _, h := range slices.Compact(hosts) {
 		for end := len(host); end < len(location); end++ {
 			if location[end] == '/' {
@@ -180,24 +197,30 @@ func Order(changes []Change, live []catalog.Summary) (order []int) {
 			before.add(d.Key, d.PublicURLs, usesName(&d))
 		}
 	}
-	left, pending := make([]int, len(changes)), map[string]bool{}
+
+	remaining := make([]int, len(changes))
+	pending := map[string]bool{}
 	for i, c := range changes {
-		left[i], pending[c.Key] = i, true
+		remaining[i] = i
+		pending[c.Key] = true
 	}
 	inner := enclosed(changes)
-	slices.SortStableFunc(left, func(i, j int) int { return inner[i] - inner[j] }) // an outer API encloses more than those within it
+	// An outer API encloses more than those within it.
+	slices.SortStableFunc(remaining, func(i, j int) int { return inner[i] - inner[j] })
+
 	isAPI := func(i int) bool { return !changes[i].Product && !changes[i].Delete }
 	ready := func(i int) bool {
 		if c := changes[i]; c.Product && c.Native {
-			return !slices.ContainsFunc(left, isAPI)
+			return !slices.ContainsFunc(remaining, isAPI)
 		}
 		return !slices.ContainsFunc(before.obstacles(changes[i]), func(b obstacle) bool { return pending[b.key] })
 	}
-	for len(left) > 0 {
-		next := max(0, slices.IndexFunc(left, ready))
-		order = append(order, left[next])
-		delete(pending, changes[left[next]].Key)
-		left = slices.Delete(left, next, next+1)
+
+	for len(remaining) > 0 {
+		next := max(0, slices.IndexFunc(remaining, ready))
+		order = append(order, remaining[next])
+		delete(pending, changes[remaining[next]].Key)
+		remaining = slices.Delete(remaining, next, next+1)
 	}
 	return order
 }
