@@ -16,10 +16,10 @@ const (
 	DefaultSlice  = time.Second
 	DefaultSlices = 5
 	DefaultRounds = 3
-	MostWarmup    = time.Hour
-	LeastSlice    = 10 * time.Millisecond // the resolution of CPU time
-	MostSlice     = time.Hour
-	MostSlices    = 1000
+	MaxWarmup     = time.Hour
+	MinSlice      = 10 * time.Millisecond // the resolution of CPU time
+	MaxSlice      = time.Hour
+	MaxSlices     = 1000
 )
 
 // Config configures a benchmark run. When a value is out of range, Validate names the flag that sets it.
@@ -33,17 +33,17 @@ type Config struct {
 	// Dir is an existing directory for data and logs, which are removed after the run. It defaults to the
 	// system's temporary directory.
 	Dir string
-	// Connections (up to MostConnections) and Rate (up to MostRate) override the values in each scenario. An
+	// Connections (up to MaxConnections) and Rate (up to MaxRate) override the values in each scenario. An
 	// override is ignored if it is 0, or if the scenario varies that value. Rate does not affect closed-loop
 	// scenarios.
 	Connections int
 	Rate        float64
-	// Warmup (0 to MostWarmup) is how long the load runs before measurement starts. The measurement is divided
-	// into intervals. Slices (1 to MostSlices) is their number, and Slice (LeastSlice to MostSlice) is their
+	// Warmup (0 to MaxWarmup) is how long the load runs before measurement starts. The measurement is divided
+	// into intervals. Slices (1 to MaxSlices) is their number, and Slice (MinSlice to MaxSlice) is their
 	// length.
 	Warmup, Slice time.Duration
 	Slices        int
-	// Rounds (1 to MostSlices) is how many turns each result gets if it is compared with others. The rounds share
+	// Rounds (1 to MaxSlices) is how many turns each result gets if it is compared with others. The rounds share
 	// the slices, so there are at most as many rounds as slices. Each has its own warm-up.
 	Rounds int
 	// Peers makes the run also measure the other gateways that are installed, in whichever selected scenarios
@@ -60,40 +60,44 @@ type Config struct {
 // Validate reports all invalid settings in one error.
 func (c *Config) Validate() error {
 	var errs []error
-	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	failf := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+
 	for i, name := range c.Scenarios {
 		if _, ok := scenarioNamed(name); !ok {
-			bad("unknown scenario %q: must be one of %s", name, strings.Join(scenarioNames(), ", "))
+			failf("unknown scenario %q: must be one of %s", name, strings.Join(scenarioNames(), ", "))
 		}
 		if slices.Contains(c.Scenarios[:i], name) {
-			bad("scenario %q is given twice", name)
+			failf("scenario %q is given twice", name)
 		}
 	}
+
 	if c.Dir != "" {
 		if info, err := os.Stat(c.Dir); err != nil {
-			bad("--dir: %w", err)
+			failf("--dir: %w", err)
 		} else if !info.IsDir() {
-			bad("--dir %s: must be a directory", c.Dir)
+			failf("--dir %s: must be a directory", c.Dir)
 		}
 	}
-	if c.Connections < 0 || c.Connections > MostConnections {
-		bad("--connections %d: must be 1 to %d", c.Connections, MostConnections)
+
+	if c.Connections < 0 || c.Connections > MaxConnections {
+		failf("--connections %d: must be 1 to %d", c.Connections, MaxConnections)
 	}
-	if !(c.Rate >= 0 && c.Rate <= MostRate) {
-		bad("--rate %v: must be above 0 and at most %v requests per second", c.Rate, MostRate)
+	if !(c.Rate >= 0 && c.Rate <= MaxRate) {
+		failf("--rate %v: must be above 0 and at most %v requests per second", c.Rate, MaxRate)
 	}
-	if c.Warmup < 0 || c.Warmup > MostWarmup {
-		bad("--warmup %v: must be 0 to %v", c.Warmup, MostWarmup)
+	if c.Warmup < 0 || c.Warmup > MaxWarmup {
+		failf("--warmup %v: must be 0 to %v", c.Warmup, MaxWarmup)
 	}
-	if c.Slice < LeastSlice || c.Slice > MostSlice {
-		bad("--slice %v: must be %v to %v", c.Slice, LeastSlice, MostSlice)
+	if c.Slice < MinSlice || c.Slice > MaxSlice {
+		failf("--slice %v: must be %v to %v", c.Slice, MinSlice, MaxSlice)
 	}
-	if c.Slices < 1 || c.Slices > MostSlices {
-		bad("--slices %d: must be 1 to %d", c.Slices, MostSlices)
+	if c.Slices < 1 || c.Slices > MaxSlices {
+		failf("--slices %d: must be 1 to %d", c.Slices, MaxSlices)
 	}
-	if c.Rounds < 1 || c.Rounds > MostSlices {
-		bad("--rounds %d: must be 1 to %d", c.Rounds, MostSlices)
+	if c.Rounds < 1 || c.Rounds > MaxSlices {
+		failf("--rounds %d: must be 1 to %d", c.Rounds, MaxSlices)
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -111,6 +115,7 @@ func (c *Config) List() ([]Listed, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	list := []Listed{}
 	for i := range points {
 		p := &points[i]
@@ -141,14 +146,23 @@ func scenarioNamed(name string) (*Scenario, bool) {
 	return nil, false
 }
 
+// selects reports whether the run includes a scenario.
+func (c *Config) selects(s *Scenario) bool {
+	if len(c.Scenarios) > 0 {
+		return slices.Contains(c.Scenarios, s.Name)
+	}
+	return !c.Short || !s.Extra
+}
+
 // points returns the points to measure, in the order of Scenarios.
 func (c *Config) points() ([]point, error) {
 	var list []point
 	for i := range Scenarios {
 		s := &Scenarios[i]
-		if len(c.Scenarios) > 0 && !slices.Contains(c.Scenarios, s.Name) || len(c.Scenarios) == 0 && c.Short && s.Extra {
+		if !c.selects(s) {
 			continue
 		}
+
 		points, err := s.points()
 		if err != nil {
 			return nil, err

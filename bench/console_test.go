@@ -29,8 +29,8 @@ func TestConsole(t *testing.T) {
 		}
 	}
 	var out strings.Builder
-	console{&out, true}.state(strings.Repeat("é", 200))
-	if n := len([]rune(strings.TrimPrefix(out.String(), clearLine))); n != widest {
+	console{&out, true}.status(strings.Repeat("é", 200))
+	if n := len([]rune(strings.TrimPrefix(out.String(), clearLine))); n != maxStatusWidth {
 		t.Errorf("a state of %d characters", n)
 	}
 }

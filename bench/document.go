@@ -38,6 +38,7 @@ func (s *Setup) document(key, origin string, revision int) ([]byte, error) {
 		return fmt.Appendf(nil, `{"apis":{%q:{"backend":%q,"auth":"apiKey","respond":{"body":%q},"rateLimitHeaders":false,"errors":"toast",
 			"limits":%s,"routes":{%q:{},"/**":{"serve":false}}}}}`, key, origin, mockBody, s.NativeLimit, pattern(0)), nil
 	}
+
 	paths := make(map[string]object, s.Endpoints)
 	for e := range s.Endpoints {
 		paths[pattern(e)] = object{strings.ToLower(s.method()): object{
@@ -45,6 +46,7 @@ func (s *Setup) document(key, origin string, revision int) ([]byte, error) {
 			source.Extension: object{"plugins": s.endpointPlugins()},
 		}}
 	}
+
 	raw, err := json.Marshal(object{
 		"swagger":        "2.0",
 		"info":           object{"title": "Benchmark " + key, "version": fmt.Sprint(revision)},
@@ -76,9 +78,10 @@ func (s *Setup) method() string {
 
 func (s *Setup) apiPlugins(origin string) object {
 	plugins := object{"HTTP_PROXY": object{"url": origin}}
-	if beans := append(s.beans(OnDomain), s.beans(OnCaller)...); beans != nil {
+	if beans := append(s.beans(OnAPI), s.beans(OnCaller)...); beans != nil {
 		plugins["USAGE_QUOTA"] = object{"usageQuotaBeans": beans}
 	}
+
 	switch s.Auth {
 	case HMAC:
 		plugins["HMAC"] = object{"secretKey": secret, "clockSkew": clockSkew}
@@ -89,8 +92,12 @@ func (s *Setup) apiPlugins(origin string) object {
 	case JWT:
 		plugins["JWT"] = object{"secretKey": secret, "clockSkew": clockSkew, "issuer": issuer}
 	}
+
 	if s.Pipeline {
-		plugins["IPACL"] = object{"isPermit": true, "ipList": []object{{"ip": "10.0.0.0/8"}, {"ip": "127.0.0.0/8"}, {"ip": "2001:db8::/32"}}}
+		plugins["IPACL"] = object{
+			"isPermit": true,
+			"ipList":   []object{{"ip": "10.0.0.0/8"}, {"ip": "127.0.0.0/8"}, {"ip": "2001:db8::/32"}},
+		}
 		plugins["URI_REWRITE"] = object{"uriPattern": "/{kind}/{id}", "rewriteUri": "/v1/{kind}/{id}"}
 	}
 	return plugins
@@ -123,6 +130,7 @@ func (s *Setup) beans(on Scope) []object {
 		if q.On != on {
 			continue
 		}
+
 		bean := object{"maxUsageQuota": q.Limit, "resetTimeSeconds": int64(q.Window / time.Second)}
 		if on == OnCaller {
 			bean["by"] = "header:" + callerField

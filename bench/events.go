@@ -27,9 +27,11 @@ type incident struct {
 	deaths []rig.Death
 }
 
-// happen triggers the setup's event while a load of the given duration runs. The "over" channel is closed when
+// triggerEvent triggers the setup's event while a load of the given duration runs. The "over" channel is closed when
 // the load ends.
-func (p *point) happen(ctx context.Context, c *rig.Cluster, origin string, whole time.Duration, over <-chan struct{}) incident {
+func (p *point) triggerEvent(
+	ctx context.Context, c *rig.Cluster, origin string, whole time.Duration, over <-chan struct{},
+) incident {
 	switch p.During {
 	case KillLeader:
 		return killLeader(ctx, c, whole)
@@ -46,6 +48,7 @@ func (p *point) redeploy(ctx context.Context, c *rig.Cluster, origin string, ove
 	var in incident
 	key := p.keys()[0]
 	var took []time.Duration
+
 	next := time.NewTicker(deployInterval)
 	defer next.Stop()
 	for {
@@ -62,13 +65,15 @@ func (p *point) redeploy(ctx context.Context, c *rig.Cluster, origin string, ove
 			return in
 		case <-next.C:
 		}
+
 		doc, err := p.document(key, origin, len(took)+2)
 		if err != nil {
 			in.err = err
 			return in
 		}
+
 		began := time.Now()
-		in.err = c.Put(ctx, rig.Domain{Key: key, Document: doc})
+		in.err = c.Put(ctx, rig.API{Key: key, Document: doc})
 		if in.err != nil {
 			return in
 		}
@@ -76,8 +81,8 @@ func (p *point) redeploy(ctx context.Context, c *rig.Cluster, origin string, ove
 	}
 }
 
-// pause waits for d, or until ctx is done.
-func pause(ctx context.Context, d time.Duration) error {
+// sleep waits for d, or until ctx is done.
+func sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -101,7 +106,7 @@ type watch struct {
 	wg     sync.WaitGroup // tracks background reads
 
 	cpu           []float64 // one sample per slice boundary
-	untold        bool      // the OS does not report CPU time
+	noCPUTime     bool      // the OS does not report CPU time
 	before, after rig.Figures
 
 	mu  sync.Mutex
@@ -112,10 +117,12 @@ type watch struct {
 func (w *watch) onSlice(i int) {
 	used, err := w.cluster.CPU()
 	if errors.Is(err, process.ErrNoProc) {
-		w.untold, err = true, nil
+		w.noCPUTime = true
+		err = nil
 	}
 	w.cpu = append(w.cpu, used)
 	w.failed(err)
+
 	switch {
 	case i == 0:
 		w.read(&w.before)
@@ -143,24 +150,30 @@ func (w *watch) failed(err error) {
 
 // fill adds the nodes' resource usage to r, whose slices must already be set.
 func (w *watch) fill(r *report.Result) {
-	if w.untold {
+	if w.noCPUTime {
 		r.Notes = append(r.Notes, "CPU time, memory and disk bytes are unknown: they are read from /proc, which requires Linux")
 	} else {
 		for i := range r.Slices {
 			r.Slices[i].CPUSeconds = max(0, w.cpu[i+1]-w.cpu[i]) // rounding can make the difference negative
 		}
 	}
-	did := w.after.Since(w.before)
+
+	activity := w.after.Since(w.before)
 	nodes, nonvoters := w.cluster.Size()
 	r.Cluster = &report.Cluster{
-		Nodes: nodes, Nonvoters: nonvoters,
-		LogEntries: did.LogEntries, DiskBytes: did.DiskBytes, Decisions: did.Decisions, PeakMemory: did.PeakMemory,
+		Nodes:      nodes,
+		Nonvoters:  nonvoters,
+		LogEntries: activity.LogEntries,
+		DiskBytes:  activity.DiskBytes,
+		Decisions:  activity.Decisions,
+		PeakMemory: activity.PeakMemory,
 	}
 }
 
 // fill copies the outcome of a load into r.
 func fill(r *report.Result, out *load.Outcome) {
-	r.Slices, r.Counts = out.Slices, out.Counts
+	r.Slices = out.Slices
+	r.Counts = out.Counts
 	r.Latency = load.Summarize(out.Latency)
 	if out.Lateness != nil {
 		late := load.Summarize(out.Lateness)
@@ -178,8 +191,8 @@ type console struct {
 // clearLine is the terminal sequence that returns to the start of the line and erases it.
 const clearLine = "\r\x1b[K"
 
-// widest is a line length that fits any terminal.
-const widest = 79
+// maxStatusWidth is a line length that fits any terminal.
+const maxStatusWidth = 79
 
 // line prints a permanent line.
 func (c console) line(format string, args ...any) {
@@ -190,13 +203,13 @@ func (c console) line(format string, args ...any) {
 	fmt.Fprintln(c.w, text) // progress output is best effort
 }
 
-// state overwrites the status line.
-func (c console) state(text string) {
+// status overwrites the status line.
+func (c console) status(text string) {
 	if !c.terminal {
 		return
 	}
-	if r := []rune(text); len(r) > widest {
-		text = string(r[:widest])
+	if r := []rune(text); len(r) > maxStatusWidth {
+		text = string(r[:maxStatusWidth])
 	}
 	fmt.Fprint(c.w, clearLine+text)
 }
@@ -204,24 +217,27 @@ func (c console) state(text string) {
 // progress returns a callback that shows a running load in the status line.
 func (c console) progress(name string) func(load.Progress) {
 	return func(p load.Progress) {
-		text := fmt.Sprintf("%s  %s of %s  %.0f req/s  p99 %.2f ms", name, seconds(p.Elapsed), seconds(p.Whole), float64(p.Requests)/p.Seconds, millis(p.P99))
+		text := fmt.Sprintf("%s  %s of %s  %.0f req/s  p99 %.2f ms",
+			name, seconds(p.Elapsed), seconds(p.Whole), float64(p.Requests)/p.Seconds, millis(p.P99))
 		if p.Warming {
 			text += "  warming up"
 		}
 		if p.Failed > 0 {
 			text += fmt.Sprintf("  %d FAILED", p.Failed)
 		}
-		c.state(text)
+		c.status(text)
 	}
 }
 
 // result prints the summary line for r, prefixed with its number in the run.
 func (c console) result(number string, r *report.Result) {
-	requests, span := uint64(0), 0.0
+	requests := uint64(0)
+	span := 0.0
 	for _, s := range r.Slices {
 		requests += s.Requests
 		span += s.Seconds
 	}
+
 	text := fmt.Sprintf("%s  %-28s", number, r.Name())
 	if span > 0 {
 		text += fmt.Sprintf("  %8.0f req/s  p99 %.2f ms", float64(requests)/span, r.Latency.P99)

@@ -37,26 +37,31 @@ func restart(ctx context.Context, c *rig.Cluster, n *rig.Node) error {
 // killLeader kills the leader a quarter of the way through the load and restarts it at the halfway point.
 func killLeader(ctx context.Context, c *rig.Cluster, whole time.Duration) (in incident) {
 	began := time.Now()
-	in.err = pause(ctx, whole/4)
+	in.err = sleep(ctx, whole/4)
 	if in.err != nil {
 		return in
 	}
+
 	var leader *rig.Node
 	leader, in.err = in.kill(ctx, c)
 	if in.err != nil {
 		return in
 	}
 	killed := time.Since(began)
-	in.err = pause(ctx, whole/2-killed)
+
+	in.err = sleep(ctx, whole/2-killed)
 	if in.err != nil {
 		return in
 	}
+
 	started := time.Now()
 	in.err = restart(ctx, c, leader)
 	if in.err != nil {
 		return in
 	}
-	in.notes = append(in.notes, fmt.Sprintf("the leader was killed %.1f s into the run and restarted %.1f s later; it was ready %.2f s after that",
+
+	in.notes = append(in.notes, fmt.Sprintf("the leader was killed %.1f s into the run and restarted %.1f s later; "+
+		"it was ready %.2f s after that",
 		killed.Seconds(), started.Sub(began).Seconds()-killed.Seconds(), time.Since(started).Seconds()))
 	return in
 }
@@ -78,7 +83,7 @@ func killLeaders(ctx context.Context, c *rig.Cluster, whole time.Duration) (in i
 
 // replaceLeader kills the leader, and restarts it once the others have elected a new one without its help.
 func (in *incident) replaceLeader(ctx context.Context, c *rig.Cluster) error {
-	if err := pause(ctx, settleTime); err != nil {
+	if err := sleep(ctx, settleTime); err != nil {
 		return err
 	}
 	leader, err := in.kill(ctx, c)
@@ -100,6 +105,7 @@ func (p *point) timeFailovers(r *report.Result, out *load.Outcome, deaths []rig.
 	if len(deaths) == 0 {
 		r.Failed = append(r.Failed, fmt.Sprintf("no leader was killed: the load must last longer than %v", lastKill))
 	}
+
 	for i, d := range deaths {
 		gone := d.Gone.Sub(out.Began)
 		first := map[int]time.Duration{} // by node
@@ -112,10 +118,13 @@ func (p *point) timeFailovers(r *report.Result, out *load.Outcome, deaths []rig.
 				first[node] = request.End
 			}
 		}
+
 		if len(first) < p.Nodes-1 {
-			r.Failed = append(r.Failed, fmt.Sprintf("after kill %d, only %d of %d surviving nodes admitted a request", i+1, len(first), p.Nodes-1))
+			r.Failed = append(r.Failed, fmt.Sprintf("after kill %d, only %d of %d surviving nodes admitted a request",
+				i+1, len(first), p.Nodes-1))
 			continue
 		}
+
 		var last time.Duration
 		for _, end := range first {
 			last = max(last, end)
@@ -139,6 +148,7 @@ func (p *point) longestSilence(requests []load.Request, victim int) (silence tim
 			lost++
 		}
 	}
+
 	slices.SortFunc(decided, cmp.Compare)
 	for i := range len(decided) - 1 {
 		silence = max(silence, decided[i+1]-decided[i])

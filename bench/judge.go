@@ -12,31 +12,35 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// mostEarly is the fraction of units that a run without faults may leave unused. It applies to windows in which
+// maxEarly is the fraction of units that a run without faults may leave unused. It applies to windows in which
 // requests were rejected.
-const mostEarly = 0.001
+const maxEarly = 0.001
 
 // judge records r's failures. A setup that injects faults may lose requests, as well as the units leased to a
 // killed node. In any other setup, every request must get a decision and the expected response. Admitting a
 // request over the limit or after a rejection is always a failure.
 func (p *point) judge(r *report.Result, requests []load.Request) {
-	bad := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
+	failf := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
 	judgeDecided(r)
-	c, faulty := r.Counts, p.During.faulty()
+
+	c := r.Counts
+	faulty := p.During.faulty()
 	if c.Failed > 0 && !faulty {
-		bad("%d requests failed with an error", c.Failed)
+		failf("%d requests failed with an error", c.Failed)
 	}
 	if c.Unknown > 0 && !faulty {
-		bad("%d requests got no response", c.Unknown)
+		failf("%d requests got no response", c.Unknown)
 	}
+
 	if len(p.Quotas) == 0 {
 		if c.Rejected > 0 && p.NativeLimit == "" {
-			bad("%d requests were rejected although there is no quota", c.Rejected)
+			failf("%d requests were rejected although there is no quota", c.Rejected)
 		}
 		return
 	}
+
 	if n := rejections(requests); p.Plan && !faulty && n > 0 {
-		bad("%d requests were rejected although their callers stayed within the limits", n)
+		failf("%d requests were rejected although their callers stayed within the limits", n)
 	}
 	judgeExactness(r, requests, p.Quotas[0].Window, faulty)
 }
@@ -54,7 +58,8 @@ func rejections(requests []load.Request) (n int) {
 // judgeDecided fails r if no request was admitted or rejected.
 func judgeDecided(r *report.Result) {
 	if c := r.Counts; c.Admitted+c.Rejected == 0 {
-		r.Failed = append(r.Failed, fmt.Sprintf("no request was decided: of %d offered, %d undecided, %d failed, %d without a response",
+		r.Failed = append(r.Failed, fmt.Sprintf("no request was decided: of %d offered, %d undecided, %d failed, "+
+			"%d without a response",
 			c.Offered, c.Undecided, c.Failed, c.Unknown))
 	}
 }
@@ -65,24 +70,29 @@ func judgeDecided(r *report.Result) {
 // an overloaded machine.
 func judgeExactness(r *report.Result, requests []load.Request, window time.Duration, faulty bool) {
 	e := r.Exactness
-	bad := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
+	failf := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
+
 	if e.Over > 0 {
-		bad("not exact: %d requests were admitted over the limit of %d", e.Over, e.Limit)
+		failf("not exact: %d requests were admitted over the limit of %d", e.Over, e.Limit)
 	}
 	if e.Late > 0 {
-		bad("not consistent: %d requests were admitted although they started after a rejection in the same window", e.Late)
+		failf("not consistent: %d requests were admitted although they started after a rejection in the same window", e.Late)
 	}
+
 	units := float64(e.Limit) * float64(max(e.Windows, 1))
-	if faulty || float64(e.Early) <= mostEarly*units {
+	if faulty || float64(e.Early) <= maxEarly*units {
 		return
 	}
-	longest, lease := longestRequest(requests), leaseOf(window)
+
+	longest := longestRequest(requests)
+	lease := leaseOf(window)
 	if longest > lease {
-		r.Notes = append(r.Notes, fmt.Sprintf("%d of %.0f units were left over: requests took up to %.0f ms, so nodes stalled for longer than their %.0f ms leases",
+		r.Notes = append(r.Notes, fmt.Sprintf("%d of %.0f units were left over: requests took up to %.0f ms, "+
+			"so nodes stalled for longer than their %.0f ms leases",
 			e.Early, units, millis(longest), millis(lease)))
 		return
 	}
-	bad("rejected early: %d of %.0f units were left over in windows that rejected requests", e.Early, units)
+	failf("rejected early: %d of %.0f units were left over in windows that rejected requests", e.Early, units)
 }
 
 // leaseOf returns the lease duration for a window of the given length.
@@ -118,7 +128,7 @@ const (
 
 // limit identifies one limit of one API.
 type limit struct {
-	domain   int
+	api      int
 	endpoint string // method and pattern, or empty for an API-level limit
 	seconds  uint32
 }
@@ -154,12 +164,14 @@ func (p *point) wantUsed(requests []load.Request) map[limit]uint64 {
 		for i := range requests {
 			counted[p.counter(q, requests[i].Counter)]++
 		}
+
 		for i, n := range counted {
-			at := limit{domain: i, seconds: uint32(q.Window / time.Second)}
+			at := limit{api: i, seconds: uint32(q.Window / time.Second)}
 			if q.On == OnEndpoint {
-				at.domain, at.endpoint = i/p.Endpoints, p.method()+" "+pattern(i%p.Endpoints)
+				at.api = i / p.Endpoints
+				at.endpoint = p.method() + " " + pattern(i%p.Endpoints)
 			}
-			want[at] = min(n, p.most(q)) * uint64(p.Units)
+			want[at] = min(n, p.maxRequests(q)) * uint64(p.Units)
 		}
 	}
 	return want
@@ -170,6 +182,7 @@ func (p *point) wantUsed(requests []load.Request) map[limit]uint64 {
 func (p *point) checkUsed(ctx context.Context, c *rig.Cluster, requests []load.Request) (wrong []string, err error) {
 	want := p.wantUsed(requests)
 	deadline := time.Now().Add(readTimeout)
+
 	for i, key := range p.keys() {
 		for {
 			readings, err := c.Quota(ctx, key)
@@ -180,12 +193,13 @@ func (p *point) checkUsed(ctx context.Context, c *rig.Cluster, requests []load.R
 			if differing == 0 {
 				break
 			}
+
 			if time.Now().After(deadline) {
 				wrong = append(wrong, fmt.Sprintf("the quota of %s disagrees with the observed requests for %d of %d limits; %s",
 					key, differing, len(readings), first))
 				break
 			}
-			if err := pause(ctx, readInterval); err != nil {
+			if err := sleep(ctx, readInterval); err != nil {
 				return nil, err
 			}
 		}
@@ -194,16 +208,19 @@ func (p *point) checkUsed(ctx context.Context, c *rig.Cluster, requests []load.R
 }
 
 // compare counts the API's limits whose usage differs from the expected value, and describes the first one.
-func compare(want map[limit]uint64, domain int, readings []api.Condition) (differing int, first string) {
+func compare(want map[limit]uint64, apiIndex int, readings []api.Condition) (differing int, first string) {
 	for _, r := range readings {
 		if r.By != "" {
 			continue
 		}
-		at := limit{domain: domain, seconds: r.ResetTimeSeconds}
+
+		at := limit{api: apiIndex, seconds: r.ResetTimeSeconds}
 		name := "the whole API"
 		if r.Endpoint != nil {
-			at.endpoint, name = *r.Endpoint, *r.Endpoint
+			at.endpoint = *r.Endpoint
+			name = *r.Endpoint
 		}
+
 		n, known := want[at]
 		if known && n == r.Used {
 			continue

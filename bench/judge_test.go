@@ -22,8 +22,8 @@ func history(verdicts ...load.Verdict) []load.Request {
 
 // TestJudge checks that a result fails on a wrong count, or if requests fail without an injected fault.
 func TestJudge(t *testing.T) {
-	one := []Quota{{OnDomain, 2, time.Hour}}
-	many := []Quota{{OnDomain, 1000, time.Hour}}
+	one := []Quota{{OnAPI, 2, time.Hour}}
+	many := []Quota{{OnAPI, 1000, time.Hour}}
 	slow := history(load.Admitted, load.Rejected)
 	slow[1].End += time.Second
 	for name, c := range map[string]struct {
@@ -67,7 +67,7 @@ func TestJudge(t *testing.T) {
 
 // TestExactnessByFirstQuota checks that the requests of all endpoints and nodes map to one API-level counter.
 func TestExactnessByFirstQuota(t *testing.T) {
-	s := Setup{Nodes: 2, Domains: 2, Endpoints: 2, Quotas: []Quota{{OnDomain, 3, time.Hour}}}.withDefaults()
+	s := Setup{Nodes: 2, APIs: 2, Endpoints: 2, Quotas: []Quota{{OnAPI, 3, time.Hour}}}.withDefaults()
 	requests := history(load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted)
 	for i := range requests {
 		requests[i].Counter = int32(i) // cells 0 to 3 are the first API, 4 to 6 the second
@@ -83,7 +83,7 @@ func TestExactnessByFirstQuota(t *testing.T) {
 
 // TestUsed checks that the expected quota usage includes every request, up to the limit.
 func TestUsed(t *testing.T) {
-	p := point{Setup: Setup{Nodes: 1, Domains: 2, Endpoints: 2, Quotas: []Quota{{OnEndpoint, 3, time.Hour}, {OnDomain, 100, 2 * time.Hour}}}.withDefaults()}
+	p := point{Setup: Setup{Nodes: 1, APIs: 2, Endpoints: 2, Quotas: []Quota{{OnEndpoint, 3, time.Hour}, {OnAPI, 100, 2 * time.Hour}}}.withDefaults()}
 	requests := history(load.Admitted, load.Admitted, load.Admitted, load.Rejected, load.Admitted)
 	requests[4].Counter = 3 // the second endpoint of the second API
 	if !p.readable(requests, time.Minute) {
@@ -119,7 +119,7 @@ func TestUsed(t *testing.T) {
 }
 
 func TestLongestSilence(t *testing.T) {
-	p := point{Setup: Setup{Nodes: 3, Quotas: []Quota{{OnDomain, 3, time.Hour}}}.withDefaults()}
+	p := point{Setup: Setup{Nodes: 3, Quotas: []Quota{{OnAPI, 3, time.Hour}}}.withDefaults()}
 	at := func(node int32, ms int, v load.Verdict) load.Request {
 		return load.Request{Counter: node, Verdict: v, End: time.Duration(ms) * time.Millisecond}
 	}

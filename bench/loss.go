@@ -43,22 +43,28 @@ func (s *Setup) checksLoss() bool {
 }
 
 // measureLoss exhausts a sample of callers, adds those requests to out, and records the losses in r.
-func (p *point) measureLoss(ctx context.Context, c *rig.Cluster, keys []string, death rig.Death, out *load.Outcome, r *report.Result) error {
+func (p *point) measureLoss(
+	ctx context.Context, c *rig.Cluster, keys []string, death rig.Death, out *load.Outcome, r *report.Result,
+) error {
 	kinds := p.classify(out.Requests, death.Node, death.Gone.Sub(out.Began))
 	if err := p.exhaust(ctx, c.Addresses(), p.sample(p.templates(keys), kinds, out.Requests), out); err != nil {
 		return err
 	}
 	r.Loss = &report.Loss{BulkLeases: death.BulkLeases}
-	return p.judgeLoss(r, out.Requests, kinds, func(number int) (uint64, error) { return c.Lost(ctx, p.keys()[0], caller(number)) })
+	return p.judgeLoss(r, out.Requests, kinds, func(number int) (uint64, error) {
+		return c.Lost(ctx, p.keys()[0], caller(number))
+	})
 }
 
 // classify returns each caller's kind, given the killed node and the time of its death.
 func (p *point) classify(requests []load.Request, victim int, killed time.Duration) []callerKind {
-	kinds, served := make([]callerKind, p.Callers), make([]bool, p.Callers)
+	kinds := make([]callerKind, p.Callers)
+	served := make([]bool, p.Callers)
 	for _, request := range requests {
 		if request.Begin > killed {
 			continue
 		}
+
 		number := p.target(request.Counter)
 		kinds[number] = max(kinds[number], rare)
 		if p.node(request.Counter) == victim {
@@ -100,6 +106,7 @@ func (p *point) exhaust(ctx context.Context, addresses []string, sample []load.T
 	if len(sample) == 0 {
 		return nil
 	}
+
 	deadline := time.Now().Add(exhaustTimeout)
 	for left := slices.Clone(sample); len(left) > 0; {
 		if time.Now().After(deadline) {
@@ -122,15 +129,23 @@ func (p *point) round(ctx context.Context, addresses []string, templates []load.
 	if err != nil {
 		return err
 	}
+
 	more, err := load.Run(ctx, load.Plan{
-		Addresses: addresses, Connections: DefaultConnections, Slice: exhaustRound, Slices: 1, Prepare: prepare, Counters: p.cells(),
+		Addresses:   addresses,
+		Connections: DefaultConnections,
+		Slice:       exhaustRound,
+		Slices:      1,
+		Prepare:     prepare,
+		Counters:    p.cells(),
 	})
 	if err != nil {
 		return err
 	}
+
 	offset := more.Began.Sub(out.Began)
 	for _, request := range more.Requests {
-		request.Begin, request.End = request.Begin+offset, request.End+offset
+		request.Begin += offset
+		request.End += offset
 		out.Requests = append(out.Requests, request)
 	}
 	return nil
@@ -139,23 +154,28 @@ func (p *point) round(ctx context.Context, addresses []string, templates []load.
 // judgeLoss fills in r.Loss from the callers that were rejected, and fails r if one lost more than bulkLoss, or
 // if a kind has none. A request without a decision may have used a unit, so that unit is not a loss. A busy caller
 // may also lose its ordinary lease, whose size only the cluster knows, so writtenOff asks it.
-func (p *point) judgeLoss(r *report.Result, requests []load.Request, kinds []callerKind, writtenOff func(number int) (uint64, error)) error {
+func (p *point) judgeLoss(
+	r *report.Result, requests []load.Request, kinds []callerKind, writtenOff func(number int) (uint64, error),
+) error {
 	rejected := p.rejected(requests)
-	own := make([][]load.Request, p.Callers)
+	histories := make([][]load.Request, p.Callers)
 	for _, request := range requests {
 		if number := p.target(request.Counter); rejected[number] {
 			request.Counter = 0
-			own[number] = append(own[number], request)
+			histories[number] = append(histories[number], request)
 		}
 	}
+
 	groups := make([]report.LossGroup, callerKinds)
 	var beyond [callerKinds][]string
 	for number, kind := range kinds {
 		if !rejected[number] {
 			continue
 		}
+
 		q := p.Quotas[0]
-		loss, bound := load.Exactness(own[number], p.most(q), q.Window, 1).Early*uint64(p.Units), uint64(bulkLoss)
+		loss := load.Exactness(histories[number], p.maxRequests(q), q.Window, 1).Early * uint64(p.Units)
+		bound := uint64(bulkLoss)
 		if kind == busy && loss > bound {
 			leased, err := writtenOff(number)
 			if err != nil {
@@ -166,9 +186,9 @@ func (p *point) judgeLoss(r *report.Result, requests []load.Request, kinds []cal
 		if loss > bound {
 			beyond[kind] = append(beyond[kind], fmt.Sprintf("%s lost %d, but may lose at most %d", caller(number), loss, bound))
 		}
-		g := &groups[kind]
-		g.Callers, g.Units, g.Most = g.Callers+1, g.Units+loss, max(g.Most, loss)
+		groups[kind].Add(loss)
 	}
+
 	for kind := range callerKinds {
 		groups[kind].Kind = kind.String()
 		if groups[kind].Callers == 0 {

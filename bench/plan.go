@@ -44,7 +44,13 @@ func (s *Setup) planDocument(key, origin string) ([]byte, error) {
 		}
 		limits = append(limits, limit)
 	}
-	api := object{"backend": origin, "auth": "apiKey", "errors": "toast", "routes": object{pattern(0): object{}, "/**": object{"serve": false}}}
+
+	api := object{
+		"backend": origin,
+		"auth":    "apiKey",
+		"errors":  "toast",
+		"routes":  object{pattern(0): object{}, "/**": object{"serve": false}},
+	}
 	if limits != nil {
 		api["limits"] = limits
 	}
@@ -86,7 +92,9 @@ func (p *point) newProbing(ctx context.Context, c *rig.Cluster, whole time.Durat
 	if p.RateLimit.Max == 0 {
 		return pr, nil
 	}
-	lanes, whole := 1, max(whole, probeTurn)
+
+	lanes := 1
+	whole = max(whole, probeTurn)
 	if p.During.faulty() {
 		lanes = failoverProbes
 	}
@@ -97,9 +105,15 @@ func (p *point) newProbing(ctx context.Context, c *rig.Cluster, whole time.Durat
 	if err != nil {
 		return nil, err
 	}
+
 	uri := target(p.keys()[0], 0)
 	pr.plan = load.Plan{
-		Addresses: c.Addresses(), Connections: lanes * p.Nodes, Rate: float64(lanes * probeRate), Slice: whole, Slices: 1, Counters: len(keys),
+		Addresses:   c.Addresses(),
+		Connections: lanes * p.Nodes,
+		Rate:        float64(lanes * probeRate),
+		Slice:       whole,
+		Slices:      1,
+		Counters:    len(keys),
 		Prepare: func(req *fasthttp.Request, conn, n int) int {
 			lane := conn / p.Nodes // which has one connection to each node
 			due := time.Duration(n*p.Nodes) * time.Second / probeRate
@@ -134,7 +148,7 @@ func (pr *probing) histories() [][]load.Request {
 // check judges one caller's history. The loss is the most units that a single window left unused.
 func (l RateLimit) check(history []load.Request) (e report.Exactness, loss uint64) {
 	if l.Burst == 0 {
-		return load.Exactness(history, l.Max, l.Per, 1), load.MostEarly(history, l.Max, l.Per)
+		return load.Exactness(history, l.Max, l.Per, 1), load.MaxEarly(history, l.Max, l.Per)
 	}
 	interval := l.Per / time.Duration(l.Max)
 	untilReport := min(time.Duration(l.Burst)*interval/40, 100*time.Millisecond) // see docs/concepts/guarantees.md
@@ -152,41 +166,49 @@ func (l RateLimit) bulkLoss() uint64 { return max(1, l.size()/20) }
 // records the probes' losses. A probe that started after the kill can only have lost units to a bulk lease, so its
 // loss has a bound. The others may have lost an ordinary lease, whose size a client can't see.
 func (p *point) judgeProbes(r *report.Result, pr *probing, deaths []rig.Death) {
-	bad := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
+	failf := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
 	l := p.RateLimit
 	r.Exactness = &report.Exactness{Limit: l.size()}
-	before, after := report.LossGroup{Kind: busy.String()}, report.LossGroup{Kind: idle.String()}
+
+	before := report.LossGroup{Kind: busy.String()}
+	after := report.LossGroup{Kind: idle.String()}
 	for _, history := range pr.histories() {
 		if len(history) == 0 {
 			continue
 		}
 		e, loss := l.check(history)
 		r.Exactness.Add(e)
-		if len(deaths) == 0 || e.Used == 0 && loss == 0 {
+
+		neverRejected := e.Used == 0 && loss == 0
+		if len(deaths) == 0 || neverRejected {
 			continue
 		}
-		g, gone := &after, deaths[0].Gone.Sub(pr.out.Began)
+		g := &after
+		gone := deaths[0].Gone.Sub(pr.out.Began)
 		if slices.ContainsFunc(history, func(request load.Request) bool { return request.Begin <= gone }) {
 			g = &before
 		}
-		g.Callers, g.Units, g.Most = g.Callers+1, g.Units+loss, max(g.Most, loss)
+		g.Add(loss)
 	}
+
 	judgeExactness(r, pr.out.Requests, l.Per, p.During.faulty())
 	if r.Exactness.Used == 0 {
-		bad("no probe was both admitted and rejected, so the rate limit is unchecked")
+		failf("no probe was both admitted and rejected, so the rate limit is unchecked")
 	}
+
 	if len(deaths) == 0 {
 		if c := pr.out.Counts; c.Failed+c.Unknown > 0 {
-			bad("%d probe requests failed or got no response", c.Failed+c.Unknown)
+			failf("%d probe requests failed or got no response", c.Failed+c.Unknown)
 		}
 		return
 	}
+
 	r.Loss = &report.Loss{BulkLeases: deaths[0].BulkLeases, Groups: []report.LossGroup{after, before}}
 	if after.Callers == 0 {
-		bad("no probe that started after the kill reached its limit, so the loss is unknown")
+		failf("no probe that started after the kill reached its limit, so the loss is unknown")
 	}
 	if after.Most > l.bulkLoss() {
-		bad("a probe that started after the kill lost %d units, but may lose at most %d", after.Most, l.bulkLoss())
+		failf("a probe that started after the kill lost %d units, but may lose at most %d", after.Most, l.bulkLoss())
 	}
 }
 
@@ -200,8 +222,11 @@ const (
 
 // checkCounted compares the monthly counters with the admitted requests, and those with the number that the backend
 // has served. It returns the mismatches that remain after the nodes have had time to report.
-func (p *point) checkCounted(ctx context.Context, c *rig.Cluster, requests []load.Request, pr *probing, served uint64) (wrong []string, err error) {
-	want, total := map[string]uint64{}, uint64(0)
+func (p *point) checkCounted(
+	ctx context.Context, c *rig.Cluster, requests []load.Request, pr *probing, served uint64,
+) (wrong []string, err error) {
+	want := map[string]uint64{}
+	total := uint64(0)
 	all := slices.Concat(requests, pr.out.Requests)
 	for i, request := range all {
 		switch {
@@ -216,13 +241,11 @@ func (p *point) checkCounted(ctx context.Context, c *rig.Cluster, requests []loa
 		}
 		total++
 	}
+
 	if served != total {
 		wrong = append(wrong, fmt.Sprintf("the backend served %d requests, but %d were admitted", served, total))
 	}
-	sample := slices.Clone(pr.names)
-	for i := range countedSample { // denser among the busy callers
-		sample = append(sample, caller(i*i*p.Callers/(countedSample*countedSample)))
-	}
+
 	key := p.keys()[0]
 	callers, err := awaitCount(ctx, uint64(len(want)), func() (uint64, error) { return c.MonthlyCallers(ctx, key) })
 	if err != nil {
@@ -231,12 +254,39 @@ func (p *point) checkCounted(ctx context.Context, c *rig.Cluster, requests []loa
 	if callers != uint64(len(want)) {
 		wrong = append(wrong, fmt.Sprintf("the monthly quota counts %d callers, but %d were admitted", callers, len(want)))
 	}
-	used, errs := make([]uint64, len(sample)), make([]error, countedReaders)
+
+	mismatch, err := checkSample(ctx, c, key, p.sampledCallers(pr), want)
+	if err != nil {
+		return nil, err
+	}
+	if mismatch != "" {
+		wrong = append(wrong, mismatch)
+	}
+	return wrong, nil
+}
+
+// sampledCallers returns the callers whose monthly counters are read, which include all probes.
+func (p *point) sampledCallers(pr *probing) []string {
+	sample := slices.Clone(pr.names)
+	for i := range countedSample { // denser among the busy callers
+		sample = append(sample, caller(i*i*p.Callers/(countedSample*countedSample)))
+	}
+	return sample
+}
+
+// checkSample reads some callers' monthly counters in an API. It describes the first that is wrong, or returns "".
+func checkSample(
+	ctx context.Context, c *rig.Cluster, key string, sample []string, want map[string]uint64,
+) (mismatch string, err error) {
+	used := make([]uint64, len(sample))
+	errs := make([]error, countedReaders)
 	var wg sync.WaitGroup
 	for reader := range countedReaders {
 		wg.Go(func() {
 			for i := reader; i < len(sample); i += countedReaders {
-				used[i], errs[reader] = awaitCount(ctx, want[sample[i]], func() (uint64, error) { return c.MonthlyUsed(ctx, key, sample[i]) })
+				used[i], errs[reader] = awaitCount(ctx, want[sample[i]], func() (uint64, error) {
+					return c.MonthlyUsed(ctx, key, sample[i])
+				})
 				if errs[reader] != nil || used[i] != want[sample[i]] {
 					return
 				}
@@ -245,14 +295,15 @@ func (p *point) checkCounted(ctx context.Context, c *rig.Cluster, requests []loa
 	}
 	wg.Wait()
 	if err := errors.Join(errs...); err != nil {
-		return nil, err
+		return "", err
 	}
+
 	for i, name := range sample {
 		if used[i] != want[name] {
-			return append(wrong, fmt.Sprintf("the monthly quota counts %d requests of %s, but %d were admitted", used[i], name, want[name])), nil
+			return fmt.Sprintf("the monthly quota counts %d requests of %s, but %d were admitted", used[i], name, want[name]), nil
 		}
 	}
-	return wrong, nil
+	return "", nil
 }
 
 // awaitCount reads a count until it has the wanted value or readTimeout has passed, and returns the last reading.
@@ -262,7 +313,7 @@ func awaitCount(ctx context.Context, want uint64, read func() (uint64, error)) (
 		if err != nil || got == want || time.Now().After(deadline) {
 			return got, err
 		}
-		if err := pause(ctx, readInterval); err != nil {
+		if err := sleep(ctx, readInterval); err != nil {
 			return 0, err
 		}
 	}

@@ -16,7 +16,13 @@ import (
 // rounds. Every turn starts its own processes and stops them again, so that nothing idles beside a measurement.
 
 // compared lists the scenarios that also apply to peers.
-var compared = []string{peers.ScenarioProxy, peers.ScenarioLatency, peers.ScenarioOpenLoop, peers.ScenarioSharedQuota, peers.ScenarioSharedExact}
+var compared = []string{
+	peers.ScenarioProxy,
+	peers.ScenarioLatency,
+	peers.ScenarioOpenLoop,
+	peers.ScenarioSharedQuota,
+	peers.ScenarioSharedExact,
+}
 
 // group holds one scenario's points, and says what else takes a turn in its rounds.
 type group struct {
@@ -36,10 +42,14 @@ func (c *Config) groups(points []point) (groups []group) {
 		if n < 0 {
 			n = len(points)
 		}
+
 		g := group{points: points[:n], peers: c.Peers && slices.Contains(compared, p.scenario)}
-		if !baseline && (p.scenario == peers.ScenarioLatency || p.scenario == peers.ScenarioOpenLoop) { // both have the same rate
-			g.direct, baseline = true, true
+		paced := p.scenario == peers.ScenarioLatency || p.scenario == peers.ScenarioOpenLoop // both have the same rate
+		if paced && !baseline {
+			g.direct = true
+			baseline = true
 		}
+
 		rounds := 1
 		if (g.peers || p.Alternate) && !p.Cold { // a cold load needs all its time to exhaust the quota
 			rounds = min(c.Rounds, c.Slices)
@@ -47,7 +57,9 @@ func (c *Config) groups(points []point) (groups []group) {
 		for i := range rounds {
 			g.slices = append(g.slices, (c.Slices+rounds-1-i)/rounds)
 		}
-		groups, points = append(groups, g), points[n:]
+
+		groups = append(groups, g)
+		points = points[n:]
 	}
 	return groups
 }
@@ -56,8 +68,10 @@ func (c *Config) groups(points []point) (groups []group) {
 func (r *run) estimate(points []point) time.Duration {
 	var sum time.Duration
 	for _, g := range r.cfg.groups(points) {
-		cfg, first := r.cfg, &g.points[0]
-		for _, cfg.Slices = range g.slices {
+		cfg := r.cfg
+		first := &g.points[0]
+		for _, n := range g.slices {
+			cfg.Slices = n
 			for i := range g.points {
 				sum += cfg.loadTime(&g.points[i]) + pointOverhead
 			}
@@ -80,12 +94,14 @@ func (r *run) measureGroup(ctx context.Context, g group) (results []report.Resul
 		if len(g.slices) > 1 {
 			r.console.line("%s: round %d of %d", g.points[0].scenario, i+1, len(g.slices))
 		}
+
 		round := *r
 		round.cfg.Slices = n
 		turns, err := round.measureRound(ctx, g)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, turn := range turns {
 			at := slices.IndexFunc(results, func(r report.Result) bool { return r.Name() == turn.Name() })
 			if at < 0 {
@@ -107,6 +123,7 @@ func (r *run) measureRound(ctx context.Context, g group) (turns []report.Result,
 		}
 		turns = append(turns, result)
 	}
+
 	if g.direct {
 		result, err := r.measureDirect(ctx, &g.points[0])
 		if err != nil {
@@ -114,6 +131,7 @@ func (r *run) measureRound(ctx context.Context, g group) (turns []report.Result,
 		}
 		turns = append(turns, result)
 	}
+
 	if !g.peers {
 		return turns, nil
 	}
@@ -123,7 +141,12 @@ func (r *run) measureRound(ctx context.Context, g group) (turns []report.Result,
 
 // measureDirect sends the point's load straight to the backend.
 func (r *run) measureDirect(ctx context.Context, p *point) (report.Result, error) {
-	result := report.Result{Scenario: p.scenario, System: report.Direct, Load: report.LoadText(p.Rate, p.Connections), Speed: speed()}
+	result := report.Result{
+		Scenario: p.scenario,
+		System:   report.Direct,
+		Load:     report.LoadText(p.Rate, p.Connections),
+		Speed:    speed(),
+	}
 	out, err := load.Run(ctx, load.Plan{
 		Addresses: []string{r.origin.Addr()}, Connections: p.Connections, Rate: p.Rate,
 		Warmup: r.cfg.Warmup, Slice: r.cfg.Slice, Slices: r.cfg.Slices,
@@ -142,11 +165,16 @@ func (r *run) measurePeers(ctx context.Context, p *point) ([]report.Result, erro
 	if err != nil {
 		return nil, err
 	}
+
 	doing := "peers"
 	results, missing, err := peers.Measure(ctx, peers.Config{
 		Dir: dir, Origin: r.origin.Addr(), Scenarios: []string{p.scenario}, Connections: p.Connections, Rate: p.Rate,
 		Warmup: r.cfg.Warmup, Slice: r.cfg.Slice, Slices: r.cfg.Slices,
-		Speed: speed, Log: func(text string) { doing = text; r.console.line("%s", text) },
+		Speed: speed,
+		Log: func(text string) {
+			doing = text
+			r.console.line("%s", text)
+		},
 		Progress: func(p load.Progress) { r.console.progress(doing)(p) },
 	})
 	r.report.Missing = union(r.report.Missing, missing)
@@ -155,14 +183,18 @@ func (r *run) measurePeers(ctx context.Context, p *point) ([]report.Result, erro
 
 // addRound adds a later round's measurements to r.
 func addRound(r, round *report.Result) error {
-	r.Notes, r.Failed = union(r.Notes, round.Notes), union(r.Failed, round.Failed)
+	r.Notes = union(r.Notes, round.Notes)
+	r.Failed = union(r.Failed, round.Failed)
 	if len(r.Slices) == 0 || len(round.Slices) == 0 { // that round has failed, and with it the result
 		return nil
 	}
-	before, added := float64(len(r.Slices)), float64(len(round.Slices))
+
+	before := float64(len(r.Slices))
+	added := float64(len(round.Slices))
 	r.Speed = (r.Speed*before + round.Speed*added) / (before + added)
 	r.Slices = append(r.Slices, round.Slices...)
 	r.Counts.Add(round.Counts)
+
 	if r.Exactness != nil && round.Exactness != nil {
 		r.Exactness.Add(*round.Exactness)
 	}
@@ -187,6 +219,7 @@ func addLatency(l *report.Latency, other report.Latency) error {
 	if err != nil {
 		return err
 	}
+
 	if dropped := sum.Merge(more); dropped > 0 {
 		return fmt.Errorf("%d latencies are outside the histogram's range", dropped)
 	}

@@ -46,15 +46,20 @@ func Run(ctx context.Context, cfg Config) (_ *report.Run, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	began := time.Now()
 	r := &run{cfg: cfg, console: console{cfg.Progress, cfg.Terminal}, report: &report.Run{
 		Format: report.Format, Began: began, Commit: commit, Command: cfg.Command, Machine: report.ThisMachine(),
 	}}
-	if r.dir, err = os.MkdirTemp(cfg.Dir, "tollgate-bench-"); err != nil {
+
+	r.dir, err = os.MkdirTemp(cfg.Dir, "tollgate-bench-")
+	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(r.dir)) }()
-	if r.origin, err = rig.OpenOrigin(); err != nil {
+
+	r.origin, err = rig.OpenOrigin()
+	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.origin.Close()) }()
@@ -76,6 +81,7 @@ func Run(ctx context.Context, cfg Config) (_ *report.Run, err error) {
 		}
 		r.report.Results = append(r.report.Results, results...)
 	}
+
 	r.report.Seconds = time.Since(began).Seconds()
 	return r.report, nil
 }
@@ -84,14 +90,19 @@ func Run(ctx context.Context, cfg Config) (_ *report.Run, err error) {
 // previous point. Setup errors and failed checks both go into the result's Failed field, so measure returns an
 // error only if ctx is done.
 func (r *run) measure(ctx context.Context, p *point) (report.Result, error) {
-	result := report.Result{Scenario: p.scenario, System: "tollgate", Point: p.at, Load: report.LoadText(p.Rate, p.Connections), Speed: speed()}
+	result := report.Result{
+		Scenario: p.scenario,
+		System:   "tollgate",
+		Point:    p.at,
+		Load:     report.LoadText(p.Rate, p.Connections),
+		Speed:    speed(),
+	}
 	err := r.measureInto(ctx, p, &result)
 	if ctx.Err() != nil {
 		return result, ctx.Err()
 	}
 	if err != nil {
 		result.Failed = append(result.Failed, "measurement failed: "+err.Error())
-		return result, nil
 	}
 	return result, nil
 }
@@ -102,17 +113,30 @@ func (r *run) measureInto(ctx context.Context, p *point, result *report.Result) 
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	c, err := rig.Open(ctx, rig.Config{Binary: r.cfg.Binary, Dir: filepath.Join(dir, "nodes"), Nodes: p.Nodes, Nonvoters: p.Nonvoters})
+
+	c, err := rig.Open(ctx, rig.Config{
+		Binary:    r.cfg.Binary,
+		Dir:       filepath.Join(dir, "nodes"),
+		Nodes:     p.Nodes,
+		Nonvoters: p.Nonvoters,
+	})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
+	return r.measureOn(ctx, c, p, result)
+}
+
+// measureOn deploys a point's APIs on a running cluster, sends its load, and checks the outcome.
+func (r *run) measureOn(ctx context.Context, c *rig.Cluster, p *point, result *report.Result) (err error) {
 	if err := p.deploy(ctx, c, r.origin.URL()); err != nil {
 		return err
 	}
 	var keys []string
 	if p.Auth == APIKey {
-		if keys, err = p.consumers(ctx, c); err != nil {
+		keys, err = p.consumers(ctx, c)
+		if err != nil {
 			return err
 		}
 	}
@@ -120,25 +144,30 @@ func (r *run) measureInto(ctx context.Context, p *point, result *report.Result) 
 	if err != nil {
 		return err
 	}
-	began, served := time.Now(), r.origin.Requests()
+
+	began := time.Now()
+	served := r.origin.Requests()
 	out, in, w, err := r.load(ctx, p, c, keys, probes)
 	if err := errors.Join(c.Err(), err); err != nil { // a node's exit comes first, as the likely cause
 		return err
 	}
+
 	fill(result, out)
 	w.fill(result)
 	result.Notes = append(result.Notes, in.notes...)
-	p.tell(result, out, in)
+	p.annotate(result, out, in)
 	if p.checksLoss() {
 		if err := p.measureLoss(ctx, c, keys, in.deaths[0], out, result); err != nil {
 			return errors.Join(c.Err(), err)
 		}
 	}
+
 	result.Exactness = p.exactness(out.Requests)
 	p.judge(result, out.Requests)
 	if p.RateLimit.Max > 0 {
 		p.judgeProbes(result, probes, in.deaths)
 	}
+
 	var wrong []string
 	switch {
 	case !p.readable(out.Requests, time.Since(began)):
@@ -153,15 +182,15 @@ func (r *run) measureInto(ctx context.Context, p *point, result *report.Result) 
 
 // deploy deploys the setup's APIs.
 func (p *point) deploy(ctx context.Context, c *rig.Cluster, origin string) error {
-	domains := make([]rig.Domain, 0, p.Domains)
+	apis := make([]rig.API, 0, p.APIs)
 	for _, key := range p.keys() {
 		doc, err := p.document(key, origin, 1)
 		if err != nil {
 			return err
 		}
-		domains = append(domains, rig.Domain{Key: key, Document: doc})
+		apis = append(apis, rig.API{Key: key, Document: doc})
 	}
-	return c.Deploy(ctx, domains...)
+	return c.Deploy(ctx, apis...)
 }
 
 // consumers creates a consumer for every caller and returns their API keys, ordered by API and then by caller.
@@ -171,8 +200,8 @@ func (p *point) consumers(ctx context.Context, c *rig.Cluster) (keys []string, e
 	for i := range ids {
 		ids[i] = caller(i)
 	}
-	for _, domain := range p.keys() {
-		more, err := c.Consumers(ctx, domain, ids)
+	for _, apiName := range p.keys() {
+		more, err := c.Consumers(ctx, apiName, ids)
 		if err != nil {
 			return nil, err
 		}
@@ -182,12 +211,15 @@ func (p *point) consumers(ctx context.Context, c *rig.Cluster) (keys []string, e
 }
 
 // load sends the setup's requests and runs its probes, while triggering its event and sampling the nodes.
-func (r *run) load(ctx context.Context, p *point, c *rig.Cluster, keys []string, probes *probing) (*load.Outcome, incident, *watch, error) {
+func (r *run) load(
+	ctx context.Context, p *point, c *rig.Cluster, keys []string, probes *probing,
+) (*load.Outcome, incident, *watch, error) {
 	whole := r.cfg.loadTime(p)
 	prepare, err := p.prepare(whole, keys)
 	if err != nil {
 		return nil, incident{}, nil, err
 	}
+
 	w := &watch{ctx: ctx, cluster: c, slices: r.cfg.slicesOf(p), faulty: p.During.faulty()}
 	plan := load.Plan{
 		Addresses: c.Addresses(), Connections: p.Connections, Rate: p.Rate,
@@ -195,15 +227,18 @@ func (r *run) load(ctx context.Context, p *point, c *rig.Cluster, keys []string,
 		Prepare: prepare, Counters: p.cells(),
 		Progress: r.console.progress(p.name()), OnSlice: w.onSlice,
 	}
+
 	var in incident
 	var wg sync.WaitGroup
 	over := make(chan struct{})
-	wg.Go(func() { in = p.happen(ctx, c, r.origin.URL(), whole, over) })
+	wg.Go(func() { in = p.triggerEvent(ctx, c, r.origin.URL(), whole, over) })
 	var probeErr error
 	wg.Go(func() { probeErr = probes.run(ctx) })
+
 	out, err := load.Run(ctx, plan)
 	close(over)
 	wg.Wait()
+
 	if p.During.faulty() { // a node may still have been restarting when the load ended
 		w.read(&w.after)
 	}
@@ -217,19 +252,21 @@ func (p *point) name() string {
 	return r.Name()
 }
 
-// tell adds failover times, and notes on failover gaps and log write rates, to the result.
-func (p *point) tell(result *report.Result, out *load.Outcome, in incident) {
+// annotate adds failover times, and notes on failover gaps and log write rates, to the result.
+func (p *point) annotate(result *report.Result, out *load.Outcome, in incident) {
 	note := func(format string, args ...any) { result.Notes = append(result.Notes, fmt.Sprintf(format, args...)) }
 	if p.During == KillLeaders {
 		p.timeFailovers(result, out, in.deaths)
 	}
 	if p.During == KillLeader {
 		silence, lost := p.longestSilence(out.Requests, in.deaths[0].Node)
-		note("the other nodes went without a decision for at most %.0f ms; %d of their requests failed or got no response", millis(silence), lost)
+		note("the other nodes went without a decision for at most %.0f ms; %d of their requests failed or got no response",
+			millis(silence), lost)
 		if lost > 0 {
 			result.Failed = append(result.Failed, fmt.Sprintf("%d requests to healthy nodes failed or got no response", lost))
 		}
 	}
+
 	if cl := result.Cluster; p.at != nil && p.at.Axis == string(VaryRate) {
 		span := 0.0
 		for _, s := range result.Slices {

@@ -29,8 +29,8 @@ type Setup struct {
 	// Nodes is the cluster size, from 1 to 9, including Nonvoters. At least one node must vote. All nodes share
 	// the load equally.
 	Nodes, Nonvoters int
-	// Domains is the number of identical APIs, requested in turn. It defaults to 1.
-	Domains int
+	// APIs is the number of identical APIs, requested in turn. It defaults to 1.
+	APIs int
 	// Endpoints is the number of identical endpoints per API, requested in turn. It defaults to 1.
 	Endpoints int
 	// Callers is the number of callers per API. They take turns, and identify themselves with a header or an
@@ -63,7 +63,7 @@ type Setup struct {
 	// decision.
 	Mock bool
 	// Echo makes each request a POST whose body the backend echoes. Payload is the body's size in bytes, from 0
-	// to MostPayload. Without Echo, requests GET a small JSON document.
+	// to MaxPayload. Without Echo, requests GET a small JSON document.
 	Echo    bool
 	Payload int
 	// Connections is the number of connections, each with at most one request in flight. It defaults to
@@ -84,14 +84,14 @@ type Setup struct {
 // Bounds and defaults for Setup.
 const (
 	DefaultConnections = 64
-	MostConnections    = 10_000
-	MostNodes          = 9
-	MostConsumers      = 100_000
-	MostPayload        = 1 << 20 // bytes
-	MostRate           = 1e6     // requests per second
-	// mostCells limits APIs × endpoints × callers, because a request is prepared in advance for each
+	MaxConnections     = 10_000
+	MaxNodes           = 9
+	MaxConsumers       = 100_000
+	MaxPayload         = 1 << 20 // bytes
+	MaxRate            = 1e6     // requests per second
+	// maxCells limits APIs × endpoints × callers, because a request is prepared in advance for each
 	// combination.
-	mostCells = 100_000
+	maxCells = 100_000
 )
 
 // Quota allows Limit units per Window.
@@ -106,7 +106,7 @@ type Scope uint8
 
 // Quota scopes.
 const (
-	OnDomain Scope = iota
+	OnAPI Scope = iota
 	OnEndpoint
 	OnCaller // per caller of each API
 )
@@ -121,7 +121,7 @@ const (
 	JWT
 	// SingleUse is HMAC with single-use signatures. Each request signs a unique URI.
 	SingleUse
-	// APIKey gives each caller an API key, for up to MostConsumers callers.
+	// APIKey gives each caller an API key, for up to MaxConsumers callers.
 	APIKey
 )
 
@@ -159,7 +159,7 @@ type Field string
 // The fields that scenarios can vary.
 const (
 	VaryNodes       Field = "nodes"
-	VaryDomains     Field = "domains"
+	VaryAPIs        Field = "domains"
 	VaryEndpoints   Field = "endpoints"
 	VaryCounters    Field = "counters" // endpoints with one quota each
 	VaryCallers     Field = "callers"
@@ -207,12 +207,18 @@ func (s *Scenario) points() ([]point, error) {
 		p := point{scenario: s.Name, Setup: s.Setup.withDefaults()}
 		return []point{p}, p.check()
 	}
+
 	list := make([]point, len(s.Vary.Values))
 	for i, v := range s.Vary.Values {
-		p := point{scenario: s.Name, Setup: s.Setup, at: &report.Point{Axis: string(s.Vary.Field), Value: v.Number, Label: v.Label}}
+		p := point{
+			scenario: s.Name,
+			Setup:    s.Setup,
+			at:       &report.Point{Axis: string(s.Vary.Field), Value: v.Number, Label: v.Label},
+		}
 		if err := p.set(s.Vary.Field, v); err != nil {
 			return nil, fmt.Errorf("scenario %s: %w", s.Name, err)
 		}
+
 		p.Setup = p.Setup.withDefaults()
 		if err := p.check(); err != nil {
 			return nil, err
@@ -227,9 +233,10 @@ func (s *Setup) set(f Field, v Value) error {
 	n := int(v.Number)
 	switch f {
 	case VaryNodes:
-		s.Nodes, s.Nonvoters = n, v.Nonvoters
-	case VaryDomains:
-		s.Domains = n
+		s.Nodes = n
+		s.Nonvoters = v.Nonvoters
+	case VaryAPIs:
+		s.APIs = n
 	case VaryEndpoints, VaryCounters:
 		s.Endpoints = n
 	case VaryCallers:
@@ -238,7 +245,8 @@ func (s *Setup) set(f Field, v Value) error {
 			s.Quotas = nil
 		}
 	case VaryPlan:
-		s.RateLimit, s.BySuccess = v.RateLimit, v.BySuccess
+		s.RateLimit = v.RateLimit
+		s.BySuccess = v.BySuccess
 		if v.Free {
 			s.Quotas = nil
 		}
@@ -265,7 +273,9 @@ func (s *Setup) set(f Field, v Value) error {
 
 // withDefaults returns s with defaults applied.
 func (s Setup) withDefaults() Setup {
-	s.Domains, s.Endpoints, s.Units = max(s.Domains, 1), max(s.Endpoints, 1), max(s.Units, 1)
+	s.APIs = max(s.APIs, 1)
+	s.Endpoints = max(s.Endpoints, 1)
+	s.Units = max(s.Units, 1)
 	if s.Callers == 0 {
 		s.Quotas = slices.DeleteFunc(slices.Clone(s.Quotas), func(q Quota) bool { return q.On == OnCaller })
 	}
@@ -278,33 +288,34 @@ func (s Setup) withDefaults() Setup {
 // check returns an error for the first invalid setting.
 func (p *point) check() error {
 	for _, b := range []struct {
-		what       string
-		value      float64
-		least, top float64
+		what      string
+		value     float64
+		low, high float64
 	}{
-		{"nodes", float64(p.Nodes), 1, MostNodes},
+		{"nodes", float64(p.Nodes), 1, MaxNodes},
 		{"non-voters", float64(p.Nonvoters), 0, float64(p.Nodes - 1)},
-		{"domains × endpoints × callers", float64(p.Domains) * float64(p.Endpoints) * float64(max(p.Callers, 1)), 1, mostCells},
-		{"payload", float64(p.Payload), 0, MostPayload},
-		{"connections", float64(p.Connections), 1, MostConnections},
-		{"rate", p.Rate, 0, MostRate},
+		{"domains × endpoints × callers", float64(p.APIs) * float64(p.Endpoints) * float64(max(p.Callers, 1)), 1, maxCells},
+		{"payload", float64(p.Payload), 0, MaxPayload},
+		{"connections", float64(p.Connections), 1, MaxConnections},
+		{"rate", p.Rate, 0, MaxRate},
 		{"auth", float64(p.Auth), 0, float64(APIKey)},
 	} {
-		if b.value < b.least || b.value > b.top {
-			return fmt.Errorf("scenario %s: %s are %v: must be %v to %v", p.scenario, b.what, b.value, b.least, b.top)
+		if b.value < b.low || b.value > b.high {
+			return fmt.Errorf("scenario %s: %s are %v: must be %v to %v", p.scenario, b.what, b.value, b.low, b.high)
 		}
 	}
-	if p.Auth == APIKey && (p.Callers < 1 || p.Domains*p.Callers > MostConsumers) {
-		return fmt.Errorf("scenario %s: %d consumers have keys: must be 1 to %d", p.scenario, p.Domains*p.Callers, MostConsumers)
+
+	if p.Auth == APIKey && (p.Callers < 1 || p.APIs*p.Callers > MaxConsumers) {
+		return fmt.Errorf("scenario %s: %d consumers have keys: must be 1 to %d", p.scenario, p.APIs*p.Callers, MaxConsumers)
 	}
 	if p.Zipf && p.Auth != Plain && p.Auth != APIKey {
 		return fmt.Errorf("scenario %s: Zipf-distributed callers can't use %s", p.scenario, p.Auth)
 	}
-	if p.Plan && (p.Auth != APIKey || p.Domains*p.Endpoints > 1) {
+	if p.Plan && (p.Auth != APIKey || p.APIs*p.Endpoints > 1) {
 		return fmt.Errorf("scenario %s: a plan needs API keys and exactly one route", p.scenario)
 	}
-	if p.checksLoss() && p.Domains*p.Endpoints > 1 {
-		return fmt.Errorf("scenario %s: it checks the callers' losses on %d routes: must be 1", p.scenario, p.Domains*p.Endpoints)
+	if p.checksLoss() && p.APIs*p.Endpoints > 1 {
+		return fmt.Errorf("scenario %s: it checks the callers' losses on %d routes: must be 1", p.scenario, p.APIs*p.Endpoints)
 	}
 	if p.During.faulty() && p.Nodes-p.Nonvoters < 3 {
 		return fmt.Errorf("scenario %s: it kills the leader of %d voters: must be 3 or more", p.scenario, p.Nodes-p.Nonvoters)
@@ -313,7 +324,7 @@ func (p *point) check() error {
 }
 
 // far is an API-level quota that is too large for any load to exhaust.
-var far = Quota{OnDomain, 1_000_000_000_000, time.Hour}
+var far = Quota{OnAPI, 1_000_000_000_000, time.Hour}
 
 // longTail is 100,000 Zipf-distributed consumers with API keys, in front of a real backend.
 func longTail(rate float64, quotas ...Quota) Setup {
@@ -338,7 +349,16 @@ var monthly = Quota{OnCaller, 100_000, month}
 // paidPlan is 50,000 consumers with API keys and a monthly quota, in front of a real backend. Each node gets 21
 // connections.
 func paidPlan(rate float64) Setup {
-	return Setup{Nodes: 3, Callers: 50_000, Auth: APIKey, Plan: true, Quotas: []Quota{monthly}, Connections: 63, Rate: rate, Alternate: true}
+	return Setup{
+		Nodes:       3,
+		Callers:     50_000,
+		Auth:        APIKey,
+		Plan:        true,
+		Quotas:      []Quota{monthly},
+		Connections: 63,
+		Rate:        rate,
+		Alternate:   true,
+	}
 }
 
 // rateLimits holds the rate limits that plans add to their monthly quota, and plans adds two baselines without one.
@@ -371,19 +391,21 @@ var Scenarios = []Scenario{
 	{
 		Name: "pipeline", Summary: "a full plugin chain",
 		Setup: Setup{Nodes: 3, Pipeline: true, Quotas: []Quota{{OnEndpoint, 1_000_000, time.Hour}, far}},
-		Vary:  Axis{VaryAuth, []Value{{Label: "plain"}, {Number: float64(HMAC), Label: "hmac"}, {Number: float64(JWT), Label: "jwt"}}},
+		Vary: Axis{
+			VaryAuth, []Value{{Label: "plain"}, {Number: float64(HMAC), Label: "hmac"}, {Number: float64(JWT), Label: "jwt"}},
+		},
 	},
 	{
 		Name: "quota-far", Summary: "two quotas of 1,000,000 per hour, well below the limit",
-		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnDomain, 1_000_000, time.Hour}, {OnEndpoint, 1_000_000, time.Hour}}},
+		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnAPI, 1_000_000, time.Hour}, {OnEndpoint, 1_000_000, time.Hour}}},
 	},
 	{
 		Name: "quota-end", Summary: "overload against a limit of 10,000 per second",
-		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnDomain, 10_000, time.Second}}},
+		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnAPI, 10_000, time.Second}}},
 	},
 	{
 		Name: "strict", Summary: "small quotas of 10 to 1,000 per second",
-		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnDomain, 10, time.Second}}},
+		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnAPI, 10, time.Second}}},
 		Vary:  Axis{VaryLimit, numbers(10, 100, 1000)},
 	},
 	{
@@ -409,12 +431,12 @@ var Scenarios = []Scenario{
 	{
 		Name: "domains", Summary: "APIs, each with a quota",
 		Setup: Setup{Nodes: 3, Quotas: []Quota{far}},
-		Vary:  Axis{VaryDomains, numbers(1, 10, 100, 1000)},
+		Vary:  Axis{VaryAPIs, numbers(1, 10, 100, 1000)},
 	},
 	{
 		Name: "quotas", Summary: "APIs, each with a quota and a mock response", Extra: true,
 		Setup: Setup{Nodes: 3, Quotas: []Quota{far}, Mock: true},
-		Vary:  Axis{VaryDomains, numbers(1, 10, 100, 1000)},
+		Vary:  Axis{VaryAPIs, numbers(1, 10, 100, 1000)},
 	},
 	{
 		Name: "endpoints", Summary: "routes in one API", Extra: true,
@@ -429,36 +451,82 @@ var Scenarios = []Scenario{
 	{
 		Name: "callers", Summary: "callers, with or without individual quotas", Extra: true,
 		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnCaller, 1_000_000_000_000, time.Hour}}, Mock: true},
-		Vary:  Axis{VaryCallers, []Value{{Number: 1000, Label: "none", Free: true}, {Number: 1}, {Number: 100}, {Number: 1000}, {Number: 10_000}}},
+		Vary: Axis{
+			VaryCallers,
+			[]Value{{Number: 1000, Label: "none", Free: true}, {Number: 1}, {Number: 100}, {Number: 1000}, {Number: 10_000}},
+		},
 	},
 	{
 		Name: "callers-rare", Summary: "100,000 callers, each sending every ten seconds",
-		Setup: Setup{Nodes: 3, Callers: 100_000, Quotas: []Quota{{OnCaller, 2, time.Hour}}, Mock: true, Rate: 10_000, Connections: 256},
+		Setup: Setup{
+			Nodes:       3,
+			Callers:     100_000,
+			Quotas:      []Quota{{OnCaller, 2, time.Hour}},
+			Mock:        true,
+			Rate:        10_000,
+			Connections: 256,
+		},
 	},
 	{
-		Name: "callers-flood", Summary: "100 callers close to their limits, and a new caller on every other request", Extra: true,
-		Setup: Setup{Nodes: 3, Callers: 100, Strangers: true, Quotas: []Quota{{OnCaller, 500, time.Hour}}, Mock: true, Cold: true},
+		Name:    "callers-flood",
+		Summary: "100 callers close to their limits, and a new caller on every other request",
+		Extra:   true,
+		Setup: Setup{
+			Nodes:     3,
+			Callers:   100,
+			Strangers: true,
+			Quotas:    []Quota{{OnCaller, 500, time.Hour}},
+			Mock:      true,
+			Cold:      true,
+		},
 	},
 	{Name: "tail", Summary: "100,000 Zipf-distributed API keys without a limit", Setup: longTail(0)},
 	{Name: "tail-month", Summary: "100,000 Zipf-distributed API keys with a monthly limit", Setup: longTail(0, monthly)},
-	{Name: "tail-minute", Summary: "100,000 Zipf-distributed API keys, each limited to 600 per minute", Setup: longTail(0, Quota{OnCaller, 600, time.Minute})},
+	{
+		Name:    "tail-minute",
+		Summary: "100,000 Zipf-distributed API keys, each limited to 600 per minute",
+		Setup:   longTail(0, Quota{OnCaller, 600, time.Minute}),
+	},
 	{Name: "tail-rate", Summary: "the same keys at a fixed rate without a limit", Setup: longTail(10_000)},
 	{Name: "tail-rate-month", Summary: "the same keys at a fixed rate with a monthly limit", Setup: longTail(10_000, monthly)},
 	{Name: "even", Summary: "10,000 evenly loaded API keys without a limit", Setup: evenLoad()},
 	{Name: "even-month", Summary: "10,000 evenly loaded API keys with a monthly limit", Setup: evenLoad(monthly)},
-	{Name: "plan", Summary: "50,000 API keys with a monthly quota and a rate limit", Setup: paidPlan(0), Vary: Axis{VaryPlan, plans}},
+	{
+		Name:    "plan",
+		Summary: "50,000 API keys with a monthly quota and a rate limit",
+		Setup:   paidPlan(0),
+		Vary:    Axis{VaryPlan, plans},
+	},
 	{Name: "plan-rate", Summary: "the same plans at a fixed rate", Setup: paidPlan(10_000), Vary: Axis{VaryPlan, plans}},
 	{
 		Name: "consumers", Summary: "overload against 200 API keys, each limited to 100 per second",
 		Setup: Setup{Nodes: 3, Callers: 200, Auth: APIKey, Quotas: []Quota{{OnCaller, 100, time.Second}}, Mock: true},
 	},
 	{
-		Name: "keys-window", Summary: "200 API keys, each limited to a fixed window of 100 per second and sending that", Extra: true,
-		Setup: Setup{Nodes: 3, Callers: 200, Auth: APIKey, NativeLimit: `"100/s by consumer"`, Mock: true, Rate: 20_000, Connections: 256},
+		Name:    "keys-window",
+		Summary: "200 API keys, each limited to a fixed window of 100 per second and sending that",
+		Extra:   true,
+		Setup: Setup{
+			Nodes:       3,
+			Callers:     200,
+			Auth:        APIKey,
+			NativeLimit: `"100/s by consumer"`,
+			Mock:        true,
+			Rate:        20_000,
+			Connections: 256,
+		},
 	},
 	{
 		Name: "keys-bucket", Summary: "the same with a token bucket", Extra: true,
-		Setup: Setup{Nodes: 3, Callers: 200, Auth: APIKey, NativeLimit: `{"max":100,"per":"s","burst":20,"by":"consumer"}`, Mock: true, Rate: 20_000, Connections: 256},
+		Setup: Setup{
+			Nodes:       3,
+			Callers:     200,
+			Auth:        APIKey,
+			NativeLimit: `{"max":100,"per":"s","burst":20,"by":"consumer"}`,
+			Mock:        true,
+			Rate:        20_000,
+			Connections: 256,
+		},
 	},
 	{
 		Name: "consumers-slow", Summary: "1,000 API keys, each limited to 10 per second and sending 5",
@@ -466,7 +534,7 @@ var Scenarios = []Scenario{
 	},
 	{
 		Name: "costs", Summary: "requests that cost five units each",
-		Setup: Setup{Nodes: 3, Units: 5, Quotas: []Quota{{OnDomain, 50_000, time.Hour}}, Mock: true, Cold: true},
+		Setup: Setup{Nodes: 3, Units: 5, Quotas: []Quota{{OnAPI, 50_000, time.Hour}}, Mock: true, Cold: true},
 	},
 	{
 		Name: "single-use", Summary: "single-use signatures", Extra: true,
@@ -488,7 +556,7 @@ var Scenarios = []Scenario{
 	},
 	{
 		Name: "shared-exact", Summary: "one quota across three nodes, exhausted",
-		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnDomain, 10_000, time.Hour}}, Mock: true, Cold: true},
+		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnAPI, 10_000, time.Hour}}, Mock: true, Cold: true},
 	},
 	{
 		Name: "deploy", Summary: "ten deploys per second", Extra: true,
@@ -496,18 +564,28 @@ var Scenarios = []Scenario{
 	},
 	{
 		Name: "failover", Summary: "leader failover and restart",
-		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnDomain, 12_000, time.Hour}}, Rate: 2000, Slices: 10, Cold: true, During: KillLeader},
+		Setup: Setup{
+			Nodes:  3,
+			Quotas: []Quota{{OnAPI, 12_000, time.Hour}},
+			Rate:   2000,
+			Slices: 10,
+			Cold:   true,
+			During: KillLeader,
+		},
 	},
 	{
 		// 1,200 is the smallest limit at which each of three nodes gets a bulk lease of the full bulkLoss.
-		Name: "tail-failover", Summary: "leader failover under 100,000 Zipf-distributed API keys, each limited to 1,200 per month",
+		Name:    "tail-failover",
+		Summary: "leader failover under 100,000 Zipf-distributed API keys, each limited to 1,200 per month",
 		Setup: Setup{
 			Nodes: 3, Callers: 100_000, Zipf: true, Auth: APIKey, Quotas: []Quota{{OnCaller, 1200, month}},
 			Rate: 10_000, Connections: 256, Slices: 14, Cold: true, During: KillLeader,
 		},
 	},
 	{
-		Name: "plan-failover", Summary: "leader failover under 50,000 API keys with a monthly quota and a rate limit", Extra: true,
+		Name:    "plan-failover",
+		Summary: "leader failover under 50,000 API keys with a monthly quota and a rate limit",
+		Extra:   true,
 		Setup: Setup{
 			Nodes: 3, Callers: 50_000, Auth: APIKey, Plan: true, Quotas: []Quota{monthly},
 			Rate: 2000, Connections: 63, Slices: 8, Cold: true, During: KillLeader,
@@ -517,6 +595,15 @@ var Scenarios = []Scenario{
 	{
 		// No lease can cover a limit this small. Each kill and restart takes about a second.
 		Name: "elections", Summary: "one leader failover after another, while every request needs the log",
-		Setup: Setup{Nodes: 3, Callers: 100_000, Quotas: []Quota{{OnCaller, 10, month}}, Mock: true, Rate: 500, Slices: 100, Cold: true, During: KillLeaders},
+		Setup: Setup{
+			Nodes:   3,
+			Callers: 100_000,
+			Quotas:  []Quota{{OnCaller, 10, month}},
+			Mock:    true,
+			Rate:    500,
+			Slices:  100,
+			Cold:    true,
+			During:  KillLeaders,
+		},
 	},
 }

@@ -99,7 +99,7 @@ func TestDocuments(t *testing.T) {
 				counters++
 				continue
 			}
-			counters += p.counters(q) / p.Domains
+			counters += p.counters(q) / p.APIs
 		}
 		if d := parsed.API; len(d.Endpoints) != p.Endpoints && p.NativeLimit == "" && !p.Plan || len(d.AllLimits()) != counters {
 			t.Errorf("%s: %d endpoints with %d limits, want %d with %d", p.name(), len(d.Endpoints), len(d.AllLimits()), p.Endpoints, counters)
@@ -110,7 +110,7 @@ func TestDocuments(t *testing.T) {
 // calls generates a setup's requests as the load would, n per connection.
 func calls(t *testing.T, s Setup, n int) (requests []string, cells []int) {
 	t.Helper()
-	prepare, err := s.prepare(time.Second, slices.Repeat([]string{"tg_key"}, s.Domains*s.callers()))
+	prepare, err := s.prepare(time.Second, slices.Repeat([]string{"tg_key"}, s.APIs*s.callers()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func calls(t *testing.T, s Setup, n int) (requests []string, cells []int) {
 // have none.
 func TestCallers(t *testing.T) {
 	q := Quota{OnCaller, 10, time.Hour}
-	s := Setup{Nodes: 3, Domains: 2, Endpoints: 2, Callers: 5, Strangers: true, Units: 1, Connections: 4, Quotas: []Quota{q}}
+	s := Setup{Nodes: 3, APIs: 2, Endpoints: 2, Callers: 5, Strangers: true, Units: 1, Connections: 4, Quotas: []Quota{q}}
 	prepare, err := s.prepare(time.Second, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -162,7 +162,7 @@ func TestCallers(t *testing.T) {
 
 // TestCells checks that a request's cell identifies its node, quota and counter.
 func TestCells(t *testing.T) {
-	s := Setup{Nodes: 3, Domains: 2, Endpoints: 4, Connections: 5, Quotas: []Quota{{OnDomain, 10, time.Hour}, {OnEndpoint, 10, time.Hour}}}
+	s := Setup{Nodes: 3, APIs: 2, Endpoints: 4, Connections: 5, Quotas: []Quota{{OnAPI, 10, time.Hour}, {OnEndpoint, 10, time.Hour}}}
 	requests, cells := calls(t, s, 16)
 	met := map[string]bool{}
 	for i, cell := range cells {
@@ -205,15 +205,15 @@ func TestRequestsMatch(t *testing.T) {
 }
 
 func TestPoints(t *testing.T) {
-	s := Scenario{Name: "s", Setup: Setup{Nodes: 3, Quotas: []Quota{{OnDomain, 5, time.Second}}}}
+	s := Scenario{Name: "s", Setup: Setup{Nodes: 3, Quotas: []Quota{{OnAPI, 5, time.Second}}}}
 	for _, c := range []struct {
 		vary Axis
 		want string
 	}{
-		{Axis{VaryNodes, []Value{{Number: 5, Label: "3+2", Nonvoters: 2}}}, `s/nodes=3+2 {"Nodes":5,"Nonvoters":2,"Domains":1,"Endpoints":1,"Connections":64}`},
-		{Axis{VaryDomains, numbers(7)}, `s/domains=7 {"Nodes":3,"Nonvoters":0,"Domains":7,"Endpoints":1,"Connections":64}`},
-		{Axis{VaryCounters, numbers(9)}, `s/counters=9 {"Nodes":3,"Nonvoters":0,"Domains":1,"Endpoints":9,"Connections":64}`},
-		{Axis{VaryConnections, numbers(2)}, `s/connections=2 {"Nodes":3,"Nonvoters":0,"Domains":1,"Endpoints":1,"Connections":2}`},
+		{Axis{VaryNodes, []Value{{Number: 5, Label: "3+2", Nonvoters: 2}}}, `s/nodes=3+2 {"Nodes":5,"Nonvoters":2,"APIs":1,"Endpoints":1,"Connections":64}`},
+		{Axis{VaryAPIs, numbers(7)}, `s/domains=7 {"Nodes":3,"Nonvoters":0,"APIs":7,"Endpoints":1,"Connections":64}`},
+		{Axis{VaryCounters, numbers(9)}, `s/counters=9 {"Nodes":3,"Nonvoters":0,"APIs":1,"Endpoints":9,"Connections":64}`},
+		{Axis{VaryConnections, numbers(2)}, `s/connections=2 {"Nodes":3,"Nonvoters":0,"APIs":1,"Endpoints":1,"Connections":2}`},
 	} {
 		s.Vary = c.vary
 		points, err := s.points()
@@ -221,7 +221,7 @@ func TestPoints(t *testing.T) {
 			t.Fatalf("%v: %v, %v", c.vary, points, err)
 		}
 		p := points[0]
-		b, err := json.Marshal(struct{ Nodes, Nonvoters, Domains, Endpoints, Connections int }{p.Nodes, p.Nonvoters, p.Domains, p.Endpoints, p.Connections})
+		b, err := json.Marshal(struct{ Nodes, Nonvoters, APIs, Endpoints, Connections int }{p.Nodes, p.Nonvoters, p.APIs, p.Endpoints, p.Connections})
 		if got := p.name() + " " + string(b); err != nil || got != c.want {
 			t.Errorf("got %s, want %s", got, c.want)
 		}
@@ -237,7 +237,7 @@ func TestPoints(t *testing.T) {
 	}{
 		{func(s *Scenario) { s.Nodes = 0 }, "scenario s: nodes are 0: must be 1 to 9"},
 		{func(s *Scenario) { s.Nonvoters = 3 }, "scenario s: non-voters are 3: must be 0 to 2"},
-		{func(s *Scenario) { s.Domains, s.Endpoints = 1000, 1000 }, "scenario s: domains × endpoints × callers are 1e+06: must be 1 to 100000"},
+		{func(s *Scenario) { s.APIs, s.Endpoints = 1000, 1000 }, "scenario s: domains × endpoints × callers are 1e+06: must be 1 to 100000"},
 		{func(s *Scenario) { s.Vary = Axis{"colours", numbers(1)} }, `scenario s: nothing varies "colours"`},
 		{func(s *Scenario) { s.Nonvoters, s.During = 1, KillLeader }, "scenario s: it kills the leader of 2 voters: must be 3 or more"},
 	} {

@@ -24,18 +24,22 @@ type Bucket struct {
 // have held when it rejected a request.
 func (b Bucket) Exactness(requests []Request) report.Exactness {
 	e := report.Exactness{Limit: b.Burst, Windows: 1, Counters: 1}
-	admitted, rejected := only(requests, Admitted), only(requests, Rejected)
+	admitted := withVerdict(requests, Admitted)
+	rejected := withVerdict(requests, Rejected)
 	slices.SortFunc(admitted, func(a, b Request) int { return cmp.Compare(a.End, b.End) })
+
 	for _, first := range admitted {
 		e.Over = max(e.Over, b.excess(admitted, first.Begin, first.Begin, float64(b.Burst)))
 	}
+
 	unexplained := takers(requests)
 	for _, r := range rejected {
 		// The bucket held less than one unit at some point during r.
 		e.Late = max(e.Late, b.excess(admitted, r.End+1, r.Begin, 1))
 		perhaps, _ := slices.BinarySearch(unexplained.begins, r.End)
-		e.Early = max(e.Early, above(b.leastHeld(admitted, r), uint64(perhaps)))
+		e.Early = max(e.Early, above(b.minHeld(admitted, r), uint64(perhaps)))
 	}
+
 	if len(rejected) > 0 && len(admitted) > 0 {
 		e.Used = float64(len(admitted)) / float64(uint64(len(admitted))+e.Early)
 	}
@@ -44,30 +48,31 @@ func (b Bucket) Exactness(requests []Request) report.Exactness {
 
 // excess returns by how much the admissions that began at from or later outran the refill, given that the bucket held
 // at most the given units at since. The admissions must be sorted by End.
-func (b Bucket) excess(admitted []Request, from, since time.Duration, held float64) (most uint64) {
+func (b Bucket) excess(admitted []Request, from, since time.Duration, held float64) (largest uint64) {
 	var n uint64
 	for _, a := range admitted {
 		if a.Begin >= from {
 			n++
 			span := a.End - since
-			most = max(most, above(n, uint64(held+b.refill(span+clockMargin(span)))))
+			largest = max(largest, above(n, uint64(held+b.refill(span+clockMargin(span)))))
 		}
 	}
-	return most
+	return largest
 }
 
-// leastHeld returns the fewest whole units that the admissions can have left in the bucket while r was decided. They
+// minHeld returns the fewest whole units that the admissions can have left in the bucket while r was decided. They
 // must be sorted by End. The bucket was last full just before one of them, so it tries each.
-func (b Bucket) leastHeld(admitted []Request, r Request) uint64 {
-	least, taken := float64(b.Burst), 0.0
+func (b Bucket) minHeld(admitted []Request, r Request) uint64 {
+	lowest := float64(b.Burst)
+	taken := 0.0
 	for _, a := range slices.Backward(admitted) {
 		if a.Begin <= r.End {
 			taken++
 			span := r.Begin - a.End
-			least = min(least, float64(b.Burst)-taken+b.refill(span-clockMargin(span)-b.Withheld))
+			lowest = min(lowest, float64(b.Burst)-taken+b.refill(span-clockMargin(span)-b.Withheld))
 		}
 	}
-	return uint64(max(least, 0))
+	return uint64(max(lowest, 0))
 }
 
 // refill returns the units that the bucket gains in d.

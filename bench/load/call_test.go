@@ -25,7 +25,7 @@ func TestCall(t *testing.T) {
 	if c := out.Counts; c.Offered > 60 || c.Admitted == 0 || c.Rejected == 0 || c.Unknown == 0 || c.Failed > 0 {
 		t.Errorf("a second at 60 per second: %+v", c)
 	}
-	if n := uint64(len(only(out.Requests, Rejected))); n < out.Counts.Rejected || n > 20 {
+	if n := uint64(len(withVerdict(out.Requests, Rejected))); n < out.Counts.Rejected || n > 20 {
 		t.Errorf("%d of %d rejections were recorded", n, out.Counts.Rejected)
 	}
 }

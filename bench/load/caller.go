@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"sort"
 	"strings"
 	"sync/atomic"
@@ -47,10 +48,12 @@ func (c *caller) run(ctx context.Context) error {
 				l.pacer.wait(c.number, i)
 			}
 		}
+
 		counter, err := c.prepare(ctx)
 		if err != nil {
 			return err
 		}
+
 		begin := l.clock()
 		switch {
 		case l.stopped.Load() || begin >= l.whole:
@@ -60,6 +63,7 @@ func (c *caller) run(ctx context.Context) error {
 		default:
 			due = begin
 		}
+
 		end, err := c.request(ctx, counter, begin, due, lateness)
 		if err != nil {
 			return err
@@ -76,20 +80,26 @@ const laterInterval = time.Millisecond
 func (c *caller) prepare(ctx context.Context) (counter int, err error) {
 	p := c.load.plan
 	if p.Call != nil {
-		return min(p.Counters, 1) - 1, nil
+		if p.Counters == 0 {
+			return -1, nil
+		}
+		return 0, nil
 	}
+
 	counter = p.Prepare(&c.req, c.number, int(c.made))
 	for counter == Later {
 		if c.load.stopped.Load() || c.load.clock() >= c.load.whole {
 			return -1, nil
 		}
-		pause(ctx, laterInterval)
+		sleep(ctx, laterInterval)
 		counter = p.Prepare(&c.req, c.number, int(c.made))
 	}
 	if counter >= p.Counters || counter < -1 {
-		return 0, fmt.Errorf("load plan: Prepare assigned request %d of connection %d to counter %d: must be -1 or below Counters, %d",
+		return 0, fmt.Errorf("load plan: Prepare assigned request %d of connection %d to counter %d: "+
+			"must be -1 or below Counters, %d",
 			c.made, c.number, counter, p.Counters)
 	}
+
 	if len(c.req.Header.Host()) == 0 {
 		c.req.Header.SetHost(c.wire.addr)
 	}
@@ -97,26 +107,32 @@ func (c *caller) prepare(ctx context.Context) (counter int, err error) {
 }
 
 // request sends one request, records it, and returns its completion time.
-func (c *caller) request(ctx context.Context, counter int, begin, due, lateness time.Duration) (end time.Duration, err error) {
+func (c *caller) request(
+	ctx context.Context, counter int, begin, due, lateness time.Duration,
+) (end time.Duration, err error) {
 	l := c.load
 	if l.plan.Call != nil {
 		return c.call(ctx, counter, begin, due, lateness), nil
 	}
+
 	if err := c.wire.dial(ctx); err != nil {
 		// Nothing was sent, so no quota can have counted the request.
 		c.record(Unknown, l.clock(), due, lateness)
-		pause(ctx, redialInterval)
+		sleep(ctx, redialInterval)
 		return l.clock(), nil
 	}
+
 	verdict := Unknown
 	responded, err := c.wire.exchange(&c.req, &c.resp, l.began.Add(begin))
 	if err != nil {
-		return 0, fmt.Errorf("load plan: Prepare built request %d of connection %d, which cannot be written: %w", c.made, c.number, err)
+		return 0, fmt.Errorf("load plan: Prepare built request %d of connection %d, which cannot be written: %w",
+			c.made, c.number, err)
 	}
 	end = l.clock()
 	if responded {
 		verdict = min(l.judge(&c.resp), Unknown)
 	}
+
 	if counter >= 0 {
 		c.history.add(Request{Counter: int32(counter), Verdict: verdict, Begin: begin, End: end})
 	}
@@ -129,14 +145,16 @@ func (c *caller) call(ctx context.Context, counter int, begin, due, lateness tim
 	l := c.load
 	bounded, cancel := context.WithTimeout(ctx, l.plan.timeout())
 	defer cancel()
+
 	verdict := min(l.plan.Call(bounded, c.number), Unknown)
 	end = l.clock()
 	if counter >= 0 {
 		c.history.add(Request{Counter: int32(counter), Verdict: verdict, Begin: begin, End: end})
 	}
 	c.record(verdict, end, due, lateness)
+
 	if verdict == Unknown {
-		pause(ctx, redialInterval)
+		sleep(ctx, redialInterval)
 		return l.clock()
 	}
 	return end
@@ -149,6 +167,7 @@ func (c *caller) record(v Verdict, end, due, lateness time.Duration) {
 		c.recorder.lost()
 		return
 	}
+
 	slice := -1
 	if end >= l.plan.Warmup {
 		slice = int((end - l.plan.Warmup) / l.plan.Slice)
@@ -161,14 +180,14 @@ func (c *caller) record(v Verdict, end, due, lateness time.Duration) {
 func (c *caller) unsent() uint64 {
 	l := c.load
 	step := int64(l.plan.Connections)
-	most := int(l.plan.Rate*l.whole.Seconds())/l.plan.Connections + 2
-	return uint64(sort.Search(most, func(n int) bool {
+	upperBound := int(l.plan.Rate*l.whole.Seconds())/l.plan.Connections + 2
+	return uint64(sort.Search(upperBound, func(n int) bool {
 		return l.pacer.due((c.made+int64(n))*step+int64(c.number)) >= l.whole
 	}))
 }
 
-// pause waits for d, or until ctx is done.
-func pause(ctx context.Context, d time.Duration) {
+// sleep waits for d, or until ctx is done.
+func sleep(ctx context.Context, d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -180,8 +199,8 @@ func pause(ctx context.Context, d time.Duration) {
 const (
 	// wireBuffer is the maximum size of a response header, in bytes.
 	wireBuffer = 8 << 10
-	// mostBody is the maximum size of a response body, in bytes.
-	mostBody = 64 << 20
+	// maxBody is the maximum size of a response body, in bytes.
+	maxBody = 64 << 20
 )
 
 // wire is one keep-alive connection. It uses fasthttp only to read and write messages, which guarantees that no
@@ -243,21 +262,24 @@ func (w *wire) exchange(req *fasthttp.Request, resp *fasthttp.Response, now time
 	if w.stopped.Load() { // check last, since we may have overwritten interrupt's deadline
 		return false, nil
 	}
+
 	err = req.Write(w.w)
-	sent := w.w.Flush()
-	if err != nil && sent == nil {
+	flushErr := w.w.Flush()
+	if err != nil && flushErr == nil {
 		w.close()
 		return false, err
 	}
+
 	// There may be a response even if the write failed, because a server can reject a large body partway
 	// through, respond, and close the connection.
 	resp.SkipBody = req.Header.IsHead()
-	if err := resp.ReadLimitBody(w.r, mostBody); err != nil {
+	if err := resp.ReadLimitBody(w.r, maxBody); err != nil {
 		w.close()
 		return false, nil
 	}
+
 	// Trailing bytes would be mistaken for the next response.
-	if sent != nil || resp.ConnectionClose() || req.ConnectionClose() || w.r.Buffered() > 0 {
+	if flushErr != nil || resp.ConnectionClose() || req.ConnectionClose() || w.r.Buffered() > 0 {
 		w.close()
 	}
 	return true, nil
@@ -280,7 +302,7 @@ func (w *wire) close() {
 // HMAC is like Plain, but signs each request with secretKey for the HMAC plugin. Timestamps have one-second
 // resolution, so each target is signed once per second and all connections share the signature.
 func HMAC(secretKey string, targets ...Target) func(req *fasthttp.Request, conn, n int) (counter int) {
-	next := inTurn(targets)
+	next := roundRobin(targets)
 	signatures := make([]atomic.Pointer[signature], len(targets))
 	return func(req *fasthttp.Request, _, n int) int {
 		i := next(req, n)
@@ -290,6 +312,7 @@ func HMAC(secretKey string, targets ...Target) func(req *fasthttp.Request, conn,
 			s = sign(secretKey, &targets[i], now)
 			signatures[i].Store(s)
 		}
+
 		if string(req.Header.Peek(hmacsign.AuthorizationField)) != s.authorization {
 			req.Header.Set(hmacsign.TimestampField, s.timestamp)
 			req.Header.Set(hmacsign.AuthorizationField, s.authorization)
@@ -301,19 +324,20 @@ func HMAC(secretKey string, targets ...Target) func(req *fasthttp.Request, conn,
 // SingleUse is like HMAC, but gives every request a unique query and signature, for APIs that accept each
 // signature only once.
 func SingleUse(secretKey string, targets ...Target) func(req *fasthttp.Request, conn, n int) (counter int) {
-	next := inTurn(targets)
+	next := roundRobin(targets)
 	return func(req *fasthttp.Request, conn, n int) int {
-		own := targets[next(req, n)]
+		target := targets[next(req, n)]
 		separator := "?"
-		if strings.Contains(own.URI, "?") {
+		if strings.Contains(target.URI, "?") {
 			separator = "&"
 		}
-		own.URI = fmt.Sprintf("%s%scall=%d-%d", own.URI, separator, conn, n)
-		s := sign(secretKey, &own, time.Now().Unix())
-		req.SetRequestURI(own.URI)
+		target.URI = fmt.Sprintf("%s%scall=%d-%d", target.URI, separator, conn, n)
+
+		s := sign(secretKey, &target, time.Now().Unix())
+		req.SetRequestURI(target.URI)
 		req.Header.Set(hmacsign.TimestampField, s.timestamp)
 		req.Header.Set(hmacsign.AuthorizationField, s.authorization)
-		return own.Counter
+		return target.Counter
 	}
 }
 
@@ -330,7 +354,9 @@ func sign(secretKey string, t *Target, second int64) *signature {
 
 // JWT is like Plain, but adds a token for the JWT plugin. The token is issued once and is valid for ttl, which
 // must be at least 1 s and outlast the load. An empty issuer is omitted.
-func JWT(secretKey, issuer string, ttl time.Duration, targets ...Target) (func(req *fasthttp.Request, conn, n int) (counter int), error) {
+func JWT(
+	secretKey, issuer string, ttl time.Duration, targets ...Target,
+) (func(req *fasthttp.Request, conn, n int) (counter int), error) {
 	if ttl < time.Second {
 		return nil, fmt.Errorf("token lifetime %v: must be 1s or more", ttl)
 	}
@@ -345,7 +371,7 @@ func JWT(secretKey, issuer string, ttl time.Duration, targets ...Target) (func(r
 func WithHeader(targets []Target, name, value string) []Target {
 	more := make([]Target, len(targets))
 	for i, t := range targets {
-		t.Header = append(t.Header[:len(t.Header):len(t.Header)], [2]string{name, value})
+		t.Header = append(slices.Clip(t.Header), [2]string{name, value})
 		more[i] = t
 	}
 	return more

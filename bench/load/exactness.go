@@ -26,12 +26,13 @@ import (
 func Exactness(requests []Request, limit uint64, window time.Duration, counters int) report.Exactness {
 	e := report.Exactness{Limit: limit}
 	var used, usable uint64
-	for _, own := range byCounter(requests, counters) {
-		if len(own) == 0 {
+	for _, counted := range byCounter(requests, counters) {
+		if len(counted) == 0 {
 			continue
 		}
+
 		e.Counters++
-		f := judgeCounter(own, limit, window)
+		f := judgeCounter(counted, limit, window)
 		e.Windows += f.windows
 		e.Over += f.over
 		e.Early += f.early
@@ -39,16 +40,17 @@ func Exactness(requests []Request, limit uint64, window time.Duration, counters 
 		used += f.used
 		usable += f.rejecting * limit
 	}
+
 	if usable > 0 {
 		e.Used = float64(used) / float64(usable)
 	}
 	return e
 }
 
-// MostEarly returns the most units that a single window left unused although it rejected requests. The history must
+// MaxEarly returns the most units that a single window left unused although it rejected requests. The history must
 // belong to one counter, and must not be empty.
-func MostEarly(requests []Request, limit uint64, window time.Duration) uint64 {
-	return judgeCounter(requests, limit, window).mostEarly
+func MaxEarly(requests []Request, limit uint64, window time.Duration) uint64 {
+	return judgeCounter(requests, limit, window).maxEarly
 }
 
 // judgeCounter checks one counter's requests.
@@ -63,7 +65,7 @@ func judgeCounter(requests []Request, limit uint64, window time.Duration) findin
 type finding struct {
 	windows           int
 	over, early, late uint64
-	mostEarly         uint64 // in one window
+	maxEarly          uint64 // in one window
 	// The rejecting field is the number of windows that rejected requests. The used field is the number of
 	// requests that those windows admitted.
 	used, rejecting uint64
@@ -80,6 +82,7 @@ func byCounter(requests []Request, counters int) [][]Request {
 	for c := range counters {
 		ends[c+1] += ends[c]
 	}
+
 	sorted := make([]Request, ends[counters])
 	for i := range requests {
 		if c := int(requests[i].Counter); c >= 0 && c < counters {
@@ -87,6 +90,7 @@ func byCounter(requests []Request, counters int) [][]Request {
 			ends[c]++
 		}
 	}
+
 	parts := make([][]Request, counters)
 	begin := 0
 	for c := range counters {
@@ -100,7 +104,8 @@ func byCounter(requests []Request, counters int) [][]Request {
 func extent(requests []Request) (first, last time.Duration) {
 	first = requests[0].Begin
 	for i := range requests {
-		first, last = min(first, requests[i].Begin), max(last, requests[i].End)
+		first = min(first, requests[i].Begin)
+		last = max(last, requests[i].End)
 	}
 	return first, last
 }
@@ -124,7 +129,8 @@ func judgeOne(requests []Request, limit uint64) finding {
 			rejected = min(rejected, c.End)
 		}
 	}
-	var admitted, perhaps uint64
+
+	var admitted, uncertain uint64
 	for i := range requests {
 		switch c := &requests[i]; {
 		case c.Verdict == Admitted:
@@ -133,13 +139,16 @@ func judgeOne(requests []Request, limit uint64) finding {
 				f.late++
 			}
 		case mayHaveTaken(c) && c.Begin < rejected:
-			perhaps++
+			uncertain++
 		}
 	}
+
 	f.over = above(admitted, limit)
 	if rejected != never {
-		f.early = above(limit, admitted+perhaps)
-		f.used, f.rejecting, f.mostEarly = admitted, 1, f.early
+		f.early = above(limit, admitted+uncertain)
+		f.used = admitted
+		f.rejecting = 1
+		f.maxEarly = f.early
 	}
 	return f
 }
@@ -191,6 +200,7 @@ func requests(all []*caller) []Request {
 	for _, c := range all {
 		n += c.history.length()
 	}
+
 	list := make([]Request, 0, n)
 	for _, c := range all {
 		for _, part := range c.history.full {
@@ -222,7 +232,8 @@ func judge(resp *fasthttp.Response) Verdict {
 	switch status := resp.StatusCode(); {
 	case status >= 200 && status < 300:
 		return Admitted
-	case (status == fasthttp.StatusForbidden || status == fasthttp.StatusTooManyRequests) && bytes.Contains(resp.Body(), quotaExceeded):
+	case (status == fasthttp.StatusForbidden || status == fasthttp.StatusTooManyRequests) &&
+		bytes.Contains(resp.Body(), quotaExceeded):
 		return Rejected
 	case status == fasthttp.StatusServiceUnavailable && bytes.Contains(resp.Body(), undecidable):
 		return Undecided
@@ -240,6 +251,7 @@ func overAnchored(b *burst, limit uint64, window time.Duration) (over uint64) {
 		ends[i] = b.requests[i].End
 	}
 	slices.Sort(ends)
+
 	before := 0 // how many of ends lie before the end of the n-th window
 	for n := uint64(1); before < len(ends); n++ {
 		end := earliestEnd(b.opened, time.Duration(n)*window)
@@ -298,19 +310,22 @@ type burst struct {
 func judgeMany(requests []Request, limit uint64, window time.Duration) finding {
 	bursts := separate(requests, window)
 	findRejections(requests, bursts, window)
-	perhaps := takers(requests)
+	uncertain := takers(requests)
+
 	var f finding
 	for i := range bursts {
 		b := &bursts[i]
 		end := earliestEnd(b.opened, window)
 		mixed := false // includes requests from the previous window
 		for _, c := range b.requests {
-			if c.End < b.before || c.Begin > b.rejected && c.End < end {
+			afterRejection := c.Begin > b.rejected && c.End < end
+			if c.End < b.before || afterRejection {
 				f.late++
 			}
 			mixed = mixed || c.End < b.before
 		}
 		f.over += overAnchored(b, limit, window)
+
 		if b.ended >= end || b.rejected == never || mixed {
 			continue
 		}
@@ -318,8 +333,9 @@ func judgeMany(requests []Request, limit uint64, window time.Duration) finding {
 		f.windows++
 		f.rejecting++
 		f.used += admitted
-		early := perhaps.explain(above(limit, admitted), b.rejected)
-		f.early, f.mostEarly = f.early+early, max(f.mostEarly, early)
+		early := uncertain.explain(above(limit, admitted), b.rejected)
+		f.early += early
+		f.maxEarly = max(f.maxEarly, early)
 	}
 	return f
 }
@@ -336,12 +352,12 @@ func judgeMany(requests []Request, limit uint64, window time.Duration) finding {
 // A faulty gateway may admit a request late, which looks like a cut. Apparent cuts are therefore ignored while
 // the window is certain to be open.
 func separate(requests []Request, window time.Duration) []burst {
-	in := only(requests, Admitted)
-	if len(in) == 0 {
+	admitted := withVerdict(requests, Admitted)
+	if len(admitted) == 0 {
 		return nil
 	}
-	slices.SortFunc(in, func(a, b Request) int { return cmp.Compare(a.Begin, b.Begin) })
-	gaps := findGaps(in)
+	slices.SortFunc(admitted, func(a, b Request) int { return cmp.Compare(a.Begin, b.Begin) })
+	gaps := findGaps(admitted)
 	fillGaps(gaps, requests)
 
 	first, _ := extent(requests)
@@ -350,21 +366,24 @@ func separate(requests []Request, window time.Duration) []burst {
 	var all []burst
 	for _, g := range gaps {
 		end := earliestEnd(current.opened, window)
-		if g.rejection < 0 || in[g.at].End < end {
+		if g.rejection < 0 || admitted[g.at].End < end {
 			continue
 		}
-		current.requests = in[begin:g.at]
+		current.requests = admitted[begin:g.at]
 		all = append(all, current)
 		begin = g.at
 		current = burst{opened: max(g.rejection, end), before: end}
 	}
-	current.requests = in[begin:]
+	current.requests = admitted[begin:]
 	all = append(all, current)
+
 	for i := range all {
 		b := &all[i]
-		b.rejected, b.responded = never, never
+		b.rejected = never
+		b.responded = never
 		for _, c := range b.requests {
-			b.responded, b.ended = min(b.responded, c.End), max(b.ended, c.End)
+			b.responded = min(b.responded, c.End)
+			b.ended = max(b.ended, c.End)
 		}
 	}
 	return all
@@ -380,13 +399,13 @@ type gap struct {
 }
 
 // findGaps returns the gaps between admissions, which must be sorted by Begin.
-func findGaps(in []Request) (gaps []gap) {
-	ended := in[0].End
-	for i := range in {
-		if in[i].Begin > ended {
-			gaps = append(gaps, gap{ended, in[i].Begin, i, -1})
+func findGaps(admitted []Request) (gaps []gap) {
+	ended := admitted[0].End
+	for i := range admitted {
+		if admitted[i].Begin > ended {
+			gaps = append(gaps, gap{ended, admitted[i].Begin, i, -1})
 		}
-		ended = max(ended, in[i].End)
+		ended = max(ended, admitted[i].End)
 	}
 	return gaps
 }
@@ -449,19 +468,20 @@ func (u *unexplained) explain(units uint64, rejected time.Duration) (left uint64
 	return units - n
 }
 
-// only returns the requests with verdict v.
-func only(requests []Request, v Verdict) []Request {
+// withVerdict returns the requests with verdict v.
+func withVerdict(requests []Request, v Verdict) []Request {
 	n := 0
 	for i := range requests {
 		if requests[i].Verdict == v {
 			n++
 		}
 	}
-	some := make([]Request, 0, n)
+
+	matching := make([]Request, 0, n)
 	for i := range requests {
 		if requests[i].Verdict == v {
-			some = append(some, requests[i])
+			matching = append(matching, requests[i])
 		}
 	}
-	return some
+	return matching
 }

@@ -37,9 +37,9 @@ func slower(o *Outcome, d time.Duration) (n int64) {
 // either wait at least 100 ms or never be sent. A closed loop would send one request and hide the rest.
 func TestOpenLoopHidesNoStall(t *testing.T) {
 	t.Parallel()
-	const mostLate = 50_000 // µs
+	const maxLate = 50_000 // µs
 	o := mustRun(t, atRate(t, 1000, 1))
-	for tries := 0; o.Lateness.ValueAtQuantile(75) > mostLate && tries < 20; tries++ {
+	for tries := 0; o.Lateness.ValueAtQuantile(75) > maxLate && tries < 20; tries++ {
 		o = mustRun(t, atRate(t, 1000, 1)) // the machine itself may have stalled
 	}
 	if o.Slices[0].Requests != 0 {
@@ -50,7 +50,7 @@ func TestOpenLoopHidesNoStall(t *testing.T) {
 		t.Errorf("%d requests show the stall, want 100", n)
 	}
 	// The server caused the delay, so it does not count as lateness.
-	if late := o.Lateness.ValueAtQuantile(75); late > mostLate {
+	if late := o.Lateness.ValueAtQuantile(75); late > maxLate {
 		t.Errorf("a quarter of the requests are reported as sent %d µs late", late)
 	}
 	if o.Counts.Offered != 400 && o.Counts.Offered != 399 {

@@ -68,6 +68,7 @@ func (s *pacer) run(clock func() time.Duration, a *alarm) error {
 			i++
 			continue
 		}
+
 		if err := a.sleep(min(max(due-now, minSleep), longestSleep)); err != nil {
 			return err
 		}

@@ -26,11 +26,11 @@ type recorder struct {
 	failed uint64 // failed or unknown requests, including warm-up
 }
 
-// mostRecorders limits the memory used by recorders.
-const mostRecorders = 8
+// maxRecorders limits the memory used by recorders.
+const maxRecorders = 8
 
 func newRecorders(p *Plan) []*recorder {
-	all := make([]*recorder, min(runtime.GOMAXPROCS(0), p.Connections, mostRecorders))
+	all := make([]*recorder, min(runtime.GOMAXPROCS(0), p.Connections, maxRecorders))
 	for i := range all {
 		all[i] = &recorder{latency: make([]*hdrhistogram.Histogram, p.Slices), recent: newHistogram()}
 		if p.Rate > 0 {
@@ -44,12 +44,14 @@ func newRecorders(p *Plan) []*recorder {
 func (r *recorder) request(slice int, v Verdict, latency, lateness time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if v >= Failed {
 		r.failed++
 	}
 	if v != Unknown {
 		add(r.recent, latency)
 	}
+
 	if slice < 0 || slice >= len(r.latency) {
 		return
 	}
@@ -57,6 +59,7 @@ func (r *recorder) request(slice int, v Verdict, latency, lateness time.Duration
 	if r.lateness != nil {
 		add(r.lateness, lateness)
 	}
+
 	if v == Unknown {
 		return
 	}
@@ -94,6 +97,7 @@ func outcome(p *Plan, all []*recorder) *Outcome {
 	if p.Rate > 0 {
 		o.Lateness = newHistogram()
 	}
+
 	for i := range o.Slices {
 		slice := newHistogram()
 		for _, r := range all {
@@ -107,6 +111,7 @@ func outcome(p *Plan, all []*recorder) *Outcome {
 		}
 		o.Latency.Merge(slice)
 	}
+
 	c := &o.Counts
 	for _, r := range all {
 		if r.lateness != nil {
@@ -124,17 +129,17 @@ func outcome(p *Plan, all []*recorder) *Outcome {
 
 // Histogram range in µs, and precision in significant digits.
 const (
-	mostLatency   = 60_000_000
+	maxLatency    = 60_000_000
 	latencyDigits = 3
 )
 
 // newHistogram returns an empty histogram for latencies in µs. It occupies 140 KB.
-func newHistogram() *hdrhistogram.Histogram { return hdrhistogram.New(1, mostLatency, latencyDigits) }
+func newHistogram() *hdrhistogram.Histogram { return hdrhistogram.New(1, maxLatency, latencyDigits) }
 
 // add records one latency, clamped to the histogram's range.
 func add(h *hdrhistogram.Histogram, d time.Duration) {
 	// Recording cannot fail for a value in range.
-	_ = h.RecordValue(min(max((d+time.Microsecond/2).Microseconds(), 0), mostLatency))
+	_ = h.RecordValue(min(max((d+time.Microsecond/2).Microseconds(), 0), maxLatency))
 }
 
 // Summarize converts a histogram in µs to percentiles in ms, and stores the encoded histogram with them. An
@@ -172,24 +177,27 @@ func (l *load) watch(ctx context.Context) error {
 		return err
 	}
 	defer a.close()
-	border := 0 // the next slice to begin
-	begins := func() time.Duration { return l.plan.Warmup + time.Duration(border)*l.plan.Slice }
+
+	nextSlice := 0 // the next slice to begin
+	begins := func() time.Duration { return l.plan.Warmup + time.Duration(nextSlice)*l.plan.Slice }
 	reported := l.clock()
 	report := reported + reportEvery
 	if l.plan.Progress == nil {
 		report = l.whole + reportEvery
 	}
-	for border <= l.plan.Slices && ctx.Err() == nil {
+
+	for nextSlice <= l.plan.Slices && ctx.Err() == nil {
 		now := l.clock()
 		switch {
 		case now >= begins():
 			if l.plan.OnSlice != nil {
-				l.plan.OnSlice(border)
+				l.plan.OnSlice(nextSlice)
 			}
-			border++
+			nextSlice++
 		case now >= report:
 			l.report(now, now-reported)
-			reported, report = now, now+reportEvery
+			reported = now
+			report = now + reportEvery
 		default:
 			if err := a.sleep(min(begins()-now, report-now, longestSleep)); err != nil {
 				return err

@@ -44,6 +44,7 @@ func Run(ctx context.Context, p Plan) (*Outcome, error) {
 	if err := p.check(); err != nil {
 		return nil, err
 	}
+
 	l := newLoad(&p)
 	defer l.close()
 	if err := l.connect(ctx); err != nil {
@@ -52,8 +53,10 @@ func Run(ctx context.Context, p Plan) (*Outcome, error) {
 	if err := l.run(ctx); err != nil {
 		return nil, err
 	}
+
 	o := outcome(&p, l.recorders)
-	o.Began, o.Requests = l.began, requests(l.callers)
+	o.Began = l.began
+	o.Requests = requests(l.callers)
 	if l.pacer != nil {
 		for _, c := range l.callers {
 			o.Counts.Unsent += c.unsent()
@@ -71,6 +74,7 @@ func newLoad(p *Plan) *load {
 	if p.Rate > 0 {
 		l.pacer = newPacer(p, &l.stopped)
 	}
+
 	for i := range p.Connections {
 		c := &caller{load: l, number: i, recorder: l.recorders[i%len(l.recorders)]}
 		if p.Call == nil {
@@ -89,6 +93,7 @@ const dialAtOnce = 32
 func (l *load) connect(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var wg sync.WaitGroup
 	for first := range min(dialAtOnce, len(l.wires)) {
 		wg.Go(func() {
@@ -108,13 +113,18 @@ func (l *load) connect(ctx context.Context) error {
 func (l *load) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	stopped := make(chan struct{})
-	unhook := context.AfterFunc(ctx, func() { l.stop(); close(stopped) })
+	unhook := context.AfterFunc(ctx, func() {
+		l.stop()
+		close(stopped)
+	})
 	defer func() {
 		if !unhook() {
 			<-stopped
 		}
 	}()
+
 	var wg sync.WaitGroup
 	start := func(f func() error) {
 		wg.Go(func() {
@@ -123,6 +133,7 @@ func (l *load) run(ctx context.Context) error {
 			}
 		})
 	}
+
 	l.began = time.Now()
 	if l.pacer != nil {
 		start(l.pace)
@@ -130,6 +141,7 @@ func (l *load) run(ctx context.Context) error {
 	for _, c := range l.callers {
 		start(func() error { return c.run(ctx) })
 	}
+
 	if err := l.watch(ctx); err != nil {
 		cancel(err)
 	}
@@ -170,9 +182,9 @@ type Plan struct {
 	// Addresses lists the host:port targets, which share the connections equally. All connections are opened
 	// before the load starts. If one breaks, its next request redials the same address.
 	Addresses []string
-	// Connections is the number of connections, from 1 to MostConnections. Each sends one request at a time.
+	// Connections is the number of connections, from 1 to MaxConnections. Each sends one request at a time.
 	Connections int
-	// Rate is the open-loop rate in requests per second, up to MostRate. Request k on connection c is due at (k
+	// Rate is the open-loop rate in requests per second, up to MaxRate. Request k on connection c is due at (k
 	// × Connections + c) / Rate. Latency is measured from the due time, so that a stall cannot hide the
 	// requests it delayed (coordinated omission).
 	//
@@ -181,7 +193,7 @@ type Plan struct {
 	Rate float64
 	// Warmup is how long to send requests before measuring. Quota decisions are recorded during warm-up too.
 	Warmup time.Duration
-	// The load is measured in intervals. Slices (1 to MostSlices) is their number, and Slice (at least 1 ms) is
+	// The load is measured in intervals. Slices (1 to MaxSlices) is their number, and Slice (at least 1 ms) is
 	// their length.
 	Slice  time.Duration
 	Slices int
@@ -213,11 +225,11 @@ const Later = math.MinInt
 
 // Bounds for Plan.
 const (
-	MostConnections = 20_000
-	MostRate        = 1e6 // requests per second
-	MostSlices      = 1000
-	// MostTimeout is the largest latency that a histogram can record.
-	MostTimeout = mostLatency * time.Microsecond
+	MaxConnections = 20_000
+	MaxRate        = 1e6 // requests per second
+	MaxSlices      = 1000
+	// MaxTimeout is the largest latency that a histogram can record.
+	MaxTimeout = maxLatency * time.Microsecond
 
 	defaultTimeout = 10 * time.Second
 )
@@ -289,14 +301,15 @@ type Target struct {
 // Plain returns a Plan.Prepare function that cycles through the targets without authentication. At least one
 // target is required.
 func Plain(targets ...Target) func(req *fasthttp.Request, conn, n int) (counter int) {
-	next := inTurn(targets)
+	next := roundRobin(targets)
 	return func(req *fasthttp.Request, _, n int) int { return targets[next(req, n)].Counter }
 }
 
 // Zipf is like Plain, but draws each request's target at random, the nth in proportion to 1/n. The standard
 // library's generator can't do this, because it needs an exponent above 1.
 func Zipf(targets ...Target) func(req *fasthttp.Request, conn, n int) (counter int) {
-	cumulative, total := make([]float64, len(targets)), 0.0
+	cumulative := make([]float64, len(targets))
+	total := 0.0
 	for i := range cumulative {
 		total += 1 / float64(i+1)
 		cumulative[i] = total
@@ -308,10 +321,10 @@ func Zipf(targets ...Target) func(req *fasthttp.Request, conn, n int) (counter i
 	}
 }
 
-// inTurn returns a function that writes the next target into req and returns its index; n is the connection's
+// roundRobin returns a function that writes the next target into req and returns its index; n is the connection's
 // request count. All connections share one cursor. With separate cursors, fast connections would catch up with
 // a waiting one and then move in lockstep, hitting each target in bursts.
-func inTurn(targets []Target) func(req *fasthttp.Request, n int) int {
+func roundRobin(targets []Target) func(req *fasthttp.Request, n int) int {
 	var turn atomic.Uint64
 	return func(req *fasthttp.Request, n int) int {
 		if len(targets) == 1 {
@@ -357,29 +370,32 @@ func (p *Plan) check() error {
 			return fmt.Errorf("load plan: Addresses has %q: must be host:port", a)
 		}
 	}
-	if p.Connections < 1 || p.Connections > MostConnections {
-		return fmt.Errorf("load plan: Connections is %d: must be 1 to %d", p.Connections, MostConnections)
+
+	if p.Connections < 1 || p.Connections > MaxConnections {
+		return fmt.Errorf("load plan: Connections is %d: must be 1 to %d", p.Connections, MaxConnections)
 	}
 	// A rate below one request per hour is assumed to be an error.
-	if p.Rate != 0 && !(p.Rate >= 1.0/3600 && p.Rate <= MostRate) {
-		return fmt.Errorf("load plan: Rate is %v: must be 1 per hour to %v per second, or 0 for a closed loop", p.Rate, MostRate)
+	if p.Rate != 0 && !(p.Rate >= 1.0/3600 && p.Rate <= MaxRate) {
+		return fmt.Errorf("load plan: Rate is %v: must be 1 per hour to %v per second, or 0 for a closed loop", p.Rate, MaxRate)
 	}
-	if p.Slices < 1 || p.Slices > MostSlices {
-		return fmt.Errorf("load plan: Slices is %d: must be 1 to %d", p.Slices, MostSlices)
+	if p.Slices < 1 || p.Slices > MaxSlices {
+		return fmt.Errorf("load plan: Slices is %d: must be 1 to %d", p.Slices, MaxSlices)
 	}
+
 	for _, d := range []struct {
-		name       string
-		value      time.Duration
-		least, top time.Duration
+		name      string
+		value     time.Duration
+		low, high time.Duration
 	}{
 		{"Warmup", p.Warmup, 0, 24 * time.Hour},
 		{"Slice", p.Slice, time.Millisecond, 24 * time.Hour},
-		{"Timeout", p.timeout(), time.Millisecond, MostTimeout},
+		{"Timeout", p.timeout(), time.Millisecond, MaxTimeout},
 	} {
-		if d.value < d.least || d.value > d.top {
-			return fmt.Errorf("load plan: %s is %v: must be %v to %v", d.name, d.value, d.least, d.top)
+		if d.value < d.low || d.value > d.high {
+			return fmt.Errorf("load plan: %s is %v: must be %v to %v", d.name, d.value, d.low, d.high)
 		}
 	}
+
 	if p.Prepare == nil && p.Call == nil {
 		return errors.New("load plan: Prepare is nil: it must build the requests")
 	}

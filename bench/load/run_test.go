@@ -173,7 +173,7 @@ func TestJudgeOfThePlan(t *testing.T) {
 		return Failed
 	}
 	o := enough(t, p, func(o *Outcome) bool { return len(o.Requests) > 0 })
-	if n := len(only(o.Requests, Rejected)); n == 0 || n != len(o.Requests) {
+	if n := len(withVerdict(o.Requests, Rejected)); n == 0 || n != len(o.Requests) {
 		t.Errorf("%d of %d requests were rejected", n, len(o.Requests))
 	}
 }
@@ -246,7 +246,7 @@ func TestEveryKindOfBody(t *testing.T) {
 		Target{URI: "/?n=0", Counter: 0},
 	)
 	o := mustRun(t, p)
-	if n := len(only(o.Requests, Admitted)); n != len(o.Requests) || wrong != "" {
+	if n := len(withVerdict(o.Requests, Admitted)); n != len(o.Requests) || wrong != "" {
 		t.Errorf("%d of %d requests got a response; the server rejected %q", n, len(o.Requests), wrong)
 	}
 }
@@ -309,7 +309,7 @@ func TestRunEndsWithItsContext(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		enough := errors.New("enough")
 		p := short(addr, Target{URI: "/"})
-		p.Rate, p.Slice, p.Timeout = rate, time.Hour, MostTimeout
+		p.Rate, p.Slice, p.Timeout = rate, time.Hour, MaxTimeout
 		p.OnSlice = func(int) { cancel(enough) }
 		if _, err := Run(ctx, p); !errors.Is(err, enough) {
 			t.Errorf("rate %v: got %v", rate, err)

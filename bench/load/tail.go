@@ -24,7 +24,8 @@ type Budget struct {
 // budgets, however long and fast the load runs. If the target it draws has used up a budget, the others stand in
 // for it in turn. If they all have, the request waits.
 func LongTail(budgets []Budget, targets ...Target) func(req *fasthttp.Request, conn, n int) (counter int) {
-	t, began := newTail(budgets, len(targets)), time.Now()
+	t := newTail(budgets, len(targets))
+	began := time.Now()
 	return func(req *fasthttp.Request, conn, _ int) int {
 		drawn := int(tailOffset*math.Pow(float64(len(targets)+tailOffset)/tailOffset, rand.Float64())) - tailOffset
 		i, ok := t.take(conn, min(drawn, len(targets)-1), time.Since(began))
@@ -74,6 +75,7 @@ func newTail(budgets []Budget, targets int) *tail {
 func (t *tail) take(conn, drawn int, now time.Duration) (target int, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.complete(conn, now)
 	target = drawn
 	for tried := 0; t.exhausted(target); tried++ {
@@ -84,6 +86,7 @@ func (t *tail) take(conn, drawn int, now time.Duration) (target int, ok bool) {
 		t.standIn = (t.standIn + 1) % t.targets
 		target = t.standIn
 	}
+
 	for i := range t.accounts {
 		t.accounts[i].used[target]++
 	}
@@ -95,6 +98,7 @@ func (t *tail) take(conn, drawn int, now time.Duration) (target int, ok bool) {
 func (t *tail) complete(conn int, now time.Duration) {
 	previous, sent := t.inFlight[conn]
 	delete(t.inFlight, conn)
+
 	for i := range t.accounts {
 		a := &t.accounts[i]
 		if sent {
@@ -102,7 +106,8 @@ func (t *tail) complete(conn int, now time.Duration) {
 		}
 		for len(a.expiries) > 0 && a.expiries[0].at <= now {
 			a.used[a.expiries[0].target]--
-			a.expiries, t.full = a.expiries[1:], false
+			a.expiries = a.expiries[1:]
+			t.full = false
 		}
 	}
 }

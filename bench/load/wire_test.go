@@ -156,7 +156,7 @@ func TestMalformedResponses(t *testing.T) {
 		p.Warmup, p.Slices = 0, 1
 		o := enough(t, p, func(o *Outcome) bool { return len(o.Requests) > 0 })
 		s.stop()
-		if n := len(only(o.Requests, test.want)); n != len(o.Requests) || n == 0 {
+		if n := len(withVerdict(o.Requests, test.want)); n != len(o.Requests) || n == 0 {
 			t.Errorf("%q, closes %v: %d of %d requests came to %d", test.response, test.closes, n, len(o.Requests), test.want)
 		}
 	}
@@ -212,8 +212,8 @@ func TestServerThatRespondsTooLate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(only(o.Requests, Unknown)) < 4 || len(only(o.Requests, Admitted)) == 0 {
-		t.Errorf("%d requests without a response, %d with one", len(only(o.Requests, Unknown)), len(only(o.Requests, Admitted)))
+	if len(withVerdict(o.Requests, Unknown)) < 4 || len(withVerdict(o.Requests, Admitted)) == 0 {
+		t.Errorf("%d requests without a response, %d with one", len(withVerdict(o.Requests, Unknown)), len(withVerdict(o.Requests, Admitted)))
 	}
 }
 

@@ -61,8 +61,8 @@ func (c *Config) check() error {
 		return fmt.Errorf("peers: Slice is %v: must be above 0", c.Slice)
 	case c.Warmup < 0:
 		return fmt.Errorf("peers: Warmup is %v: must be 0 or more", c.Warmup)
-	case c.Limit > mostLimit:
-		return fmt.Errorf("peers: Limit is %d: must be at most %d", c.Limit, uint64(mostLimit))
+	case c.Limit > maxLimit:
+		return fmt.Errorf("peers: Limit is %d: must be at most %d", c.Limit, uint64(maxLimit))
 	case c.Timeout < 0:
 		return fmt.Errorf("peers: Timeout is %v: must be 0, which means %v, or more", c.Timeout, defaultTimeout)
 	}
@@ -72,9 +72,9 @@ func (c *Config) check() error {
 const (
 	// defaultTimeout is the default response timeout.
 	defaultTimeout = 10 * time.Second
-	// defaultLimit and mostLimit are the default and maximum for Config.Limit.
+	// defaultLimit and maxLimit are the default and maximum for Config.Limit.
 	defaultLimit = 10_000
-	mostLimit    = 1_000_000_000
+	maxLimit     = 1_000_000_000
 )
 
 // Measure benchmarks each installed peer that takes part in the selected scenarios, one peer at a time. Each
@@ -85,6 +85,7 @@ func Measure(ctx context.Context, cfg Config) (results []report.Result, missing 
 	if err := cfg.check(); err != nil {
 		return nil, nil, err
 	}
+
 	if cfg.Timeout == 0 {
 		cfg.Timeout = defaultTimeout
 	}
@@ -97,13 +98,15 @@ func Measure(ctx context.Context, cfg Config) (results []report.Result, missing 
 	if cfg.peers == nil {
 		cfg.peers = Peers
 	}
+
 	for i := range cfg.peers {
 		peer := &cfg.peers[i]
 		trials := cfg.trials(peer.Duty)
 		if len(trials) == 0 {
 			continue
 		}
-		own, err := cfg.measure(ctx, peer, trials)
+
+		measured, err := cfg.measure(ctx, peer, trials)
 		if ctx.Err() != nil {
 			return nil, nil, ctx.Err()
 		}
@@ -116,7 +119,7 @@ func Measure(ctx context.Context, cfg Config) (results []report.Result, missing 
 			}
 			continue
 		}
-		results = append(results, own...)
+		results = append(results, measured...)
 	}
 	return results, missing, nil
 }
@@ -127,13 +130,13 @@ func (p *Peer) Loads(scenarios []string) int {
 }
 
 // trials returns the selected trials for a duty.
-func (c *Config) trials(duty Duty) (asked []trial) {
+func (c *Config) trials(duty Duty) (selected []trial) {
 	for _, t := range trials[duty] {
 		if len(c.Scenarios) == 0 || slices.Contains(c.Scenarios, t.scenario) {
-			asked = append(asked, t)
+			selected = append(selected, t)
 		}
 	}
-	return asked
+	return selected
 }
 
 func (c *Config) log(line string) {
@@ -152,6 +155,7 @@ func (c *Config) measure(ctx context.Context, peer *Peer, trials []trial) ([]rep
 	for _, t := range trials {
 		results = append(results, report.Result{Scenario: t.scenario, System: peer.Name, Notes: slices.Clone(peer.Notes)})
 	}
+
 	running, err := peer.Start(ctx, Site{
 		Directories: c.directories, Dir: filepath.Join(c.Dir, peer.Name+"-"+results[0].Scenario), Origin: c.Origin,
 		Instances: instances, Limit: c.Limit,
@@ -167,17 +171,19 @@ func (c *Config) measure(ctx context.Context, peer *Peer, trials []trial) ([]rep
 		}
 		return results, nil
 	}
+
 	for i, t := range trials {
 		r := &results[i]
 		r.Notes = append([]string{peer.Name + " " + running.Version}, r.Notes...)
 		c.log(t.scenario + " of " + peer.Name + " " + running.Version)
-		if err := c.try(ctx, peer.Duty, t, running, r); err != nil {
+		if err := c.runTrial(ctx, peer.Duty, t, running, r); err != nil {
 			r.Failed = append(r.Failed, err.Error())
 		}
 		if err := running.dead(); err != nil {
 			r.Failed = append(r.Failed, err.Error())
 		}
 	}
+
 	if err := running.Stop(); err != nil {
 		c.log(peer.Name + ": " + err.Error()) // the measurements are still valid
 	}
@@ -222,8 +228,8 @@ var trials = map[Duty][]trial{
 	},
 }
 
-// try runs one trial and fills in r.
-func (c *Config) try(ctx context.Context, duty Duty, t trial, running *Running, r *report.Result) error {
+// runTrial runs one trial and fills in r.
+func (c *Config) runTrial(ctx context.Context, duty Duty, t trial, running *Running, r *report.Result) error {
 	if t.exact {
 		if err := c.awaitHour(ctx); err != nil {
 			return err
@@ -232,11 +238,13 @@ func (c *Config) try(ctx context.Context, duty Duty, t trial, running *Running, 
 	if c.Speed != nil {
 		r.Speed = c.Speed()
 	}
+
 	warmup := c.Warmup
 	if t.exact {
 		warmup = 0
 	}
 	r.Load = report.LoadText(c.rate(t), c.Connections)
+
 	cpu := &cpuSlices{running: running}
 	var out *load.Outcome
 	var err error
@@ -249,20 +257,32 @@ func (c *Config) try(ctx context.Context, duty Duty, t trial, running *Running, 
 	if err != nil {
 		return err
 	}
-	r.Slices, r.Counts, r.Latency = out.Slices, out.Counts, load.Summarize(out.Latency)
+
+	r.Slices = out.Slices
+	r.Counts = out.Counts
+	r.Latency = load.Summarize(out.Latency)
+	c.judgeTrial(t, out, r)
+	return cpu.fill(r)
+}
+
+// judgeTrial adds the exactness findings and any failures to r, whose counts must already be set.
+func (c *Config) judgeTrial(t trial, out *load.Outcome, r *report.Result) {
 	if t.exact {
 		exactness := load.Exactness(out.Requests, c.Limit, time.Hour, 1)
 		r.Exactness = &exactness
 		if r.Counts.Rejected == 0 {
-			r.Failed = append(r.Failed, fmt.Sprintf("the load did not exceed the limit of %d per hour: %d were admitted", c.Limit, r.Counts.Admitted))
+			r.Failed = append(r.Failed, fmt.Sprintf("the load did not exceed the limit of %d per hour: %d were admitted",
+				c.Limit, r.Counts.Admitted))
 		}
 	} else if r.Counts.Rejected > 0 {
-		r.Failed = append(r.Failed, fmt.Sprintf("%d of %d requests were rejected well below the limit", r.Counts.Rejected, r.Counts.Offered))
+		r.Failed = append(r.Failed, fmt.Sprintf("%d of %d requests were rejected well below the limit",
+			r.Counts.Rejected, r.Counts.Offered))
 	}
+
 	if bad := r.Counts.Failed + r.Counts.Unknown; bad > 0 {
-		r.Failed = append(r.Failed, fmt.Sprintf("%d of %d requests failed, %d got no response", r.Counts.Failed, r.Counts.Offered, r.Counts.Unknown))
+		r.Failed = append(r.Failed, fmt.Sprintf("%d of %d requests failed, %d got no response",
+			r.Counts.Failed, r.Counts.Offered, r.Counts.Unknown))
 	}
-	return cpu.fill(r)
 }
 
 // rate returns the trial's open-loop rate, or 0.
@@ -274,10 +294,14 @@ func (c *Config) rate(t trial) float64 {
 }
 
 // loadHTTP sends HTTP load to the peer's instances.
-func (c *Config) loadHTTP(ctx context.Context, t trial, warmup time.Duration, running *Running, cpu *cpuSlices) (*load.Outcome, error) {
-	counter, counters := -1, 0
+func (c *Config) loadHTTP(
+	ctx context.Context, t trial, warmup time.Duration, running *Running, cpu *cpuSlices,
+) (*load.Outcome, error) {
+	counter := -1
+	counters := 0
 	if t.exact {
-		counter, counters = 0, 1
+		counter = 0
+		counters = 1
 	}
 	return load.Run(ctx, load.Plan{
 		Addresses: running.Addresses, Connections: c.Connections, Rate: c.rate(t),
@@ -299,32 +323,38 @@ func judge(response *fasthttp.Response) load.Verdict {
 }
 
 // loadRatelimit sends gRPC load to the rate limit service.
-func (c *Config) loadRatelimit(ctx context.Context, t trial, warmup time.Duration, running *Running, cpu *cpuSlices) (*load.Outcome, error) {
+func (c *Config) loadRatelimit(
+	ctx context.Context, t trial, warmup time.Duration, running *Running, cpu *cpuSlices,
+) (*load.Outcome, error) {
 	caller, err := dialRatelimit(running.Addresses, ratelimitConnections)
 	if err != nil {
 		return nil, err
 	}
 	defer caller.close()
+
 	request := rateLimitRequest(ratelimitDomain, ratelimitKey, t.value)
-	counters, limit := 0, uint64(farLimit)
+	counters := 0
+	limit := uint64(farLimit)
 	if t.exact {
-		counters, limit = 1, c.Limit
+		counters = 1
+		limit = c.Limit
 	}
-	var first atomic.Pointer[error]
+
+	var firstErr atomic.Pointer[error]
 	out, err := load.Run(ctx, load.Plan{
 		Connections: c.Connections, Rate: c.rate(t), Counters: counters,
 		Warmup: warmup, Slice: c.Slice, Slices: c.Slices, Timeout: c.Timeout,
 		Call: func(ctx context.Context, i int) load.Verdict {
 			verdict, err := caller.decide(ctx, i, request, limit)
 			if err != nil {
-				first.CompareAndSwap(nil, &err)
+				firstErr.CompareAndSwap(nil, &err)
 			}
 			return verdict
 		},
 		OnSlice: cpu.at, Progress: c.Progress,
 	})
-	if err == nil && first.Load() != nil {
-		c.log("first failure: " + (*first.Load()).Error())
+	if err == nil && firstErr.Load() != nil {
+		c.log("first failure: " + (*firstErr.Load()).Error())
 	}
 	return out, err
 }
@@ -338,7 +368,9 @@ func (c *Config) awaitHour(ctx context.Context) error {
 	if left > need {
 		return nil
 	}
-	c.log("waiting " + strconv.FormatFloat(left.Seconds(), 'f', 0, 64) + " s for the next hour, so that the hourly quota does not reset during the run")
+
+	c.log("waiting " + strconv.FormatFloat(left.Seconds(), 'f', 0, 64) + " s for the next hour, " +
+		"so that the hourly quota does not reset during the run")
 	timer := time.NewTimer(left + time.Second)
 	defer timer.Stop()
 	select {
@@ -378,6 +410,7 @@ func (c *cpuSlices) fill(r *report.Result) error {
 	if len(c.used) != len(slices)+1 {
 		return fmt.Errorf("the peer's CPU time was read %d times at the borders of %d slices", len(c.used), len(slices))
 	}
+
 	for i := range slices {
 		slices[i].CPUSeconds = max(0, c.used[i+1]-c.used[i]) // rounding can make the difference negative
 	}

@@ -155,7 +155,7 @@ func TestPeersFail(t *testing.T) {
 // TestNotExhausted checks that a load that never reaches the limit is inconclusive.
 func TestNotExhausted(t *testing.T) {
 	cfg := config(t, "redis-server", "ratelimit")
-	cfg.Scenarios, cfg.Limit = []string{ScenarioSharedExact}, mostLimit
+	cfg.Scenarios, cfg.Limit = []string{ScenarioSharedExact}, maxLimit
 	results, _, err := Measure(t.Context(), cfg)
 	if err != nil || len(results) != 1 || len(results[0].Failed) != 1 || !strings.Contains(results[0].Failed[0], "did not exceed the limit of 1000000000") {
 		t.Errorf("results are %+v, error %v", results, err)

@@ -118,15 +118,24 @@ func (l *launch) startProxy(program Program, name string, command func(config st
 	if err != nil {
 		return err
 	}
-	config, err := l.config(name, name+".tmpl", proxyConfig{Listen: listen, Origin: l.Origin, Dir: l.Dir, Threads: threads, HTTP2: l.HTTP2, Cert: l.Cert})
+	config, err := l.config(name, name+".tmpl", proxyConfig{
+		Listen:  listen,
+		Origin:  l.Origin,
+		Dir:     l.Dir,
+		Threads: threads,
+		HTTP2:   l.HTTP2,
+		Cert:    l.Cert,
+	})
 	if err != nil {
 		return err
 	}
+
 	p, err := l.run(program, program.Name, command(config))
 	if err != nil {
 		return err
 	}
 	l.running.Addresses = []string{listen}
+
 	if l.HTTP2 || l.Cert != "" {
 		return p.AwaitListening(l.ctx, startTimeout, listen)
 	}
@@ -158,11 +167,15 @@ func startHAProxyQuota(l *launch) error {
 	if err != nil {
 		return err
 	}
-	listen, control, peers := free[:l.Instances], free[l.Instances:2*l.Instances], free[2*l.Instances:]
+	listen := free[:l.Instances]
+	control := free[l.Instances : 2*l.Instances]
+	peers := free[2*l.Instances:]
+
 	gates := make([]gate, l.Instances)
 	for i := range gates {
 		gates[i] = gate{Name: fmt.Sprintf("gate%d", i+1), Address: peers[i]}
 	}
+
 	for i := range gates {
 		config, err := l.config(gates[i].Name+".cfg", "haproxy-quota.cfg.tmpl", quotaConfig{
 			Listen: listen[i], Control: control[i], Gates: gates, Threads: threads,
@@ -171,10 +184,12 @@ func startHAProxyQuota(l *launch) error {
 		if err != nil {
 			return err
 		}
-		if _, err := l.run(haproxy, gates[i].Name, process.Command{Args: []string{"-db", "-L", gates[i].Name, "-f", config}}); err != nil {
+		command := process.Command{Args: []string{"-db", "-L", gates[i].Name, "-f", config}}
+		if _, err := l.run(haproxy, gates[i].Name, command); err != nil {
 			return err
 		}
 	}
+
 	for i, p := range l.running.processes {
 		if err := p.AwaitListening(l.ctx, startTimeout, listen[i]); err != nil {
 			return err
@@ -186,6 +201,7 @@ func startHAProxyQuota(l *launch) error {
 			return err
 		}
 	}
+
 	l.running.Addresses = listen
 	return nil
 }
@@ -200,6 +216,7 @@ func connected(ctx context.Context, control string, others int) error {
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = conn.SetDeadline(deadline) // the read reports any failure
 	}
+
 	if _, err := io.WriteString(conn, "show peers\n"); err != nil {
 		return err
 	}
@@ -207,6 +224,7 @@ func connected(ctx context.Context, control string, others int) error {
 	if err != nil {
 		return err
 	}
+
 	if n := strings.Count(string(response), "last_status=ESTA"); n < others {
 		return fmt.Errorf("it has %d sessions of %d: %w", n, others, errors.New(strings.TrimSpace(string(response))))
 	}
@@ -306,6 +324,7 @@ func (p *Peer) Start(ctx context.Context, site Site) (*Running, error) {
 			return nil, &MissingError{err}
 		}
 		l.paths[program.Name] = path
+
 		version, err := program.version(ctx, path)
 		if err != nil {
 			return nil, err
@@ -316,6 +335,7 @@ func (p *Peer) Start(ctx context.Context, site Site) (*Running, error) {
 		versions = append(versions, version)
 	}
 	l.running.Version = strings.Join(versions, ", ")
+
 	if err := os.MkdirAll(site.Dir, 0o755); err != nil {
 		return nil, err
 	}
@@ -333,6 +353,7 @@ func (l *launch) config(file, name string, data any) (string, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return "", err
 	}
+
 	f, err := os.Create(path)
 	if err != nil {
 		return "", err
@@ -346,7 +367,9 @@ func (l *launch) config(file, name string, data any) (string, error) {
 
 // run starts a process in the peer's directory, logging to name.log.
 func (l *launch) run(program Program, name string, c process.Command) (*process.Process, error) {
-	c.Name, c.Path, c.Dir = name, l.paths[program.Name], l.Dir
+	c.Name = name
+	c.Path = l.paths[program.Name]
+	c.Dir = l.Dir
 	c.Log = filepath.Join(l.Dir, name+".log")
 	p, err := process.Start(c)
 	if err != nil {
@@ -361,7 +384,8 @@ func addresses(n int) ([]string, error) {
 	list := make([]string, n)
 	for i := range list {
 		var err error
-		if list[i], err = process.FreeAddress(); err != nil {
+		list[i], err = process.FreeAddress()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -397,8 +421,8 @@ var (
 // fills, followed by PATH and then the sbin directories, which PATH often omits.
 func Directories() []string {
 	var directories []string
-	if own := os.Getenv(DirectoryVariable); own != "" {
-		directories = append(directories, own)
+	if configured := os.Getenv(DirectoryVariable); configured != "" {
+		directories = append(directories, configured)
 	} else {
 		directories = append(directories, filepath.Join("bin", "peers"))
 		if self, err := os.Executable(); err == nil {
@@ -424,7 +448,8 @@ func (p Program) find(directories []string) (path string, err error) {
 			return path, nil
 		}
 	}
-	return "", fmt.Errorf("%s is not installed: it is not in %s, nor on the PATH; run make bench-peers", p.Name, directories[0])
+	return "", fmt.Errorf("%s is not installed: it is not in %s, nor on the PATH; run make bench-peers",
+		p.Name, directories[0])
 }
 
 // number matches a version anywhere in a line.

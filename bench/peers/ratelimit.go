@@ -41,6 +41,7 @@ func startRatelimit(l *launch) error {
 	if err != nil {
 		return err
 	}
+
 	// $RUNTIME_ROOT/$RUNTIME_SUBDIRECTORY/config/*.yaml
 	_, err = l.config("ratelimit/config/limits.yaml", "ratelimit.yaml.tmpl", limitsConfig{
 		Domain: ratelimitDomain, Key: ratelimitKey, End: endValue, Far: farValue, EndLimit: l.Limit, FarLimit: farLimit,
@@ -48,6 +49,7 @@ func startRatelimit(l *launch) error {
 	if err != nil {
 		return err
 	}
+
 	var ready []func() error
 	for i := range l.Instances {
 		address, await, err := startRatelimitInstance(l, fmt.Sprintf("ratelimit%d", i+1), redis)
@@ -57,6 +59,7 @@ func startRatelimit(l *launch) error {
 		l.running.Addresses = append(l.running.Addresses, address)
 		ready = append(ready, await)
 	}
+
 	for _, await := range ready {
 		if err := await(); err != nil {
 			return err
@@ -75,6 +78,7 @@ func startRedis(l *launch) (address string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	p, err := l.run(redisServer, redisServer.Name, process.Command{
 		Args: []string{"--bind", host, "--port", port, "--dir", l.Dir, "--daemonize", "no"},
 	})
@@ -90,6 +94,7 @@ func startRatelimitInstance(l *launch, name, redis string) (address string, read
 	if err != nil {
 		return "", nil, err
 	}
+
 	var env []string
 	for i, listener := range []string{"GRPC_", "", "DEBUG_"} {
 		host, port, err := net.SplitHostPort(free[i])
@@ -102,16 +107,19 @@ func startRatelimitInstance(l *launch, name, redis string) (address string, read
 		"REDIS_SOCKET_TYPE=tcp", "REDIS_URL="+redis, // default pool of 10 connections; more were no faster
 		"RUNTIME_ROOT="+l.Dir, "RUNTIME_SUBDIRECTORY=ratelimit", "RUNTIME_WATCH_ROOT=false",
 		"LOG_LEVEL=ERROR", "DISABLE_STATS=true", "USE_STATSD=false")
+
 	p, err := l.run(ratelimit, name, process.Command{Env: env})
 	if err != nil {
 		return "", nil, err
 	}
+
 	return free[0], func() error {
 		caller, err := dialRatelimit(free[:1], 1)
 		if err != nil {
 			return err
 		}
 		defer caller.close()
+
 		request := rateLimitRequest(ratelimitDomain, ratelimitKey, farValue)
 		return p.Await(l.ctx, startTimeout, name+" decides by the limits", func(ctx context.Context) error {
 			_, err := caller.decide(ctx, 0, request, farLimit)
@@ -127,7 +135,12 @@ type ratelimitCaller struct {
 
 // connecting uses a short backoff, because an instance may still be starting.
 var connecting = grpc.ConnectParams{
-	Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.5, Jitter: 0.2, MaxDelay: 200 * time.Millisecond},
+	Backoff: backoff.Config{
+		BaseDelay:  20 * time.Millisecond,
+		Multiplier: 1.5,
+		Jitter:     0.2,
+		MaxDelay:   200 * time.Millisecond,
+	},
 	MinConnectTimeout: time.Second,
 }
 
@@ -171,6 +184,7 @@ func (c *ratelimitCaller) decide(ctx context.Context, caller int, request []byte
 		}
 		return load.Failed, err
 	}
+
 	switch {
 	case uint64(response.perUnit) != perHour || response.unit != unitHour:
 		return load.Failed, fmt.Errorf("%w, %d per hour: it returned %+v", errNoLimit, perHour, response)
@@ -179,7 +193,8 @@ func (c *ratelimitCaller) decide(ctx context.Context, caller int, request []byte
 	case response.code == codeOverLimit:
 		return load.Rejected, nil
 	}
-	return load.Failed, fmt.Errorf("the rate limit service returned code %d, which is neither %d nor %d", response.code, codeOK, codeOverLimit)
+	return load.Failed, fmt.Errorf("the rate limit service returned code %d, which is neither %d nor %d",
+		response.code, codeOK, codeOverLimit)
 }
 
 // shouldRateLimit is the method that Envoy calls on a rate limit service. We encode its messages by hand
@@ -285,9 +300,11 @@ func eachField(raw []byte, visit func(wireField) error) error {
 			return fmt.Errorf("a response of the rate limit service: %w", protowire.ParseError(size))
 		}
 		if f.number > protowire.MaxValidNumber {
-			return fmt.Errorf("a response of the rate limit service: field %d, must be at most %d", f.number, protowire.MaxValidNumber)
+			return fmt.Errorf("a response of the rate limit service: field %d, must be at most %d",
+				f.number, protowire.MaxValidNumber)
 		}
 		raw = raw[size:]
+
 		switch f.kind {
 		case protowire.VarintType:
 			f.varint, size = protowire.ConsumeVarint(raw)
@@ -299,6 +316,7 @@ func eachField(raw []byte, visit func(wireField) error) error {
 		if size < 0 {
 			return fmt.Errorf("a response of the rate limit service, field %d: %w", f.number, protowire.ParseError(size))
 		}
+
 		if err := visit(f); err != nil {
 			return err
 		}

@@ -61,7 +61,7 @@ func TestClusterRegions(t *testing.T) {
 			t.Logf("%s, region %s: %s", c.domain, names[i], sum)
 		}
 		n := admitted(tallies)
-		for end := time.Now().Add(3 * time.Minute); n < leastAdmitted(maximum, c.kill >= 0) && time.Now().Before(end); { // a busy machine needs longer for as many requests
+		for end := time.Now().Add(3 * time.Minute); n < minAdmitted(maximum, c.kill >= 0) && time.Now().Before(end); { // a busy machine needs longer for as many requests
 			if tallies, err = r.run(t.Context(), 1, shared(c.domain), demand{time.Second, [3]float64{600, 600, 600}}); err != nil {
 				t.Fatal(err)
 			}
@@ -71,9 +71,9 @@ func TestClusterRegions(t *testing.T) {
 	}
 }
 
-// leastAdmitted returns how many requests must be admitted if no units are left over. A killed region may have
+// minAdmitted returns how many requests must be admitted if no units are left over. A killed region may have
 // lost its share.
-func leastAdmitted(maximum int, killed bool) int {
+func minAdmitted(maximum int, killed bool) int {
 	if killed {
 		return maximum - maximum/len(names)
 	}
@@ -83,7 +83,7 @@ func leastAdmitted(maximum int, killed bool) int {
 // checkAdmitted fails if requests were admitted beyond the limit, or if units are left over.
 func checkAdmitted(tb testing.TB, domain string, maximum, got int, killed bool) {
 	tb.Helper()
-	if least := leastAdmitted(maximum, killed); got > maximum || got < least {
+	if least := minAdmitted(maximum, killed); got > maximum || got < least {
 		tb.Errorf("%s: %d requests were admitted, want %d to %d", domain, got, least, maximum)
 	}
 }

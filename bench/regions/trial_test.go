@@ -84,7 +84,7 @@ func (t *trial) share(ctx context.Context, domain string, maximum, units int, mo
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q},"USAGE_QUOTA":{"usageQuotaBeans":[
 			{"maxUsageQuota":%d,"period":{"unit":"day","timeZone":%q},"regions":{"eu":1,"us":1,"ap":1}%s}]}}}}`,
 		domain, domain, units, t.origin.URL(), maximum, noon(time.Now()), more)
-	if err := t.Deploy(ctx, rig.Domain{Key: domain, Document: document}); err != nil {
+	if err := t.Deploy(ctx, rig.API{Key: domain, Document: document}); err != nil {
 		return err
 	}
 	return t.AwaitShares(ctx, domain)

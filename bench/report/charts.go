@@ -23,7 +23,7 @@ type group struct {
 // growth groups the results that have a numeric axis, by scenario and axis.
 func growth(results []*Result) (groups []group) {
 	for _, res := range results {
-		if res.main() {
+		if res.inOverview() {
 			continue
 		}
 		at := slices.IndexFunc(groups, func(g group) bool { return g.scenario == res.Scenario && g.axis == res.Point.Axis })
@@ -59,20 +59,22 @@ func (r *Run) drawGrowth() (drawings []drawing) {
 		if len(g.results) < 2 {
 			continue // one point shows no trend
 		}
+
 		x := newGrowthAxis(g)
 		rows := [][]*plot.Plot{{
-			x.panel(g, "Throughput", "req/s", func(res *Result) spread { return requestsPerSecond.over(res.Slices) }),
-			x.panel(g, "Gateway CPU time", "µs per request", func(res *Result) spread { return cpuPerRequest.over(res.Slices) }),
+			x.panel(g, "Throughput", "req/s", requestsPerSecond.spreadOf),
+			x.panel(g, "Gateway CPU time", "µs per request", cpuPerRequest.spreadOf),
 		}, {
-			x.panel(g, "Median latency", "ms", func(res *Result) spread { return medianLatency.over(res.Slices) }),
-			x.panel(g, "p99 latency", "ms", func(res *Result) spread { return tailLatency.over(res.Slices) }),
+			x.panel(g, "Median latency", "ms", medianLatency.spreadOf),
+			x.panel(g, "p99 latency", "ms", tailLatency.spreadOf),
 		}}
 		if slices.ContainsFunc(g.results, func(res *Result) bool { return res.Cluster != nil }) {
 			rows = append(rows, []*plot.Plot{
-				x.panel(g, "Log entries", "entries/s", func(res *Result) spread { return res.logRate() }),
-				x.panel(g, "Written to disk, all nodes", "bytes per request", func(res *Result) spread { return res.diskPerRequest() }),
+				x.panel(g, "Log entries", "entries/s", (*Result).logRate),
+				x.panel(g, "Written to disk, all nodes", "bytes per request", (*Result).diskPerRequest),
 			})
 		}
+
 		var names *legend
 		if systems := g.systems(); len(systems) > 1 {
 			names = newLegend()
@@ -80,6 +82,7 @@ func (r *Run) drawGrowth() (drawings []drawing) {
 				names.Add(system, &plotter.Line{LineStyle: lineStyle(i)})
 			}
 		}
+
 		drawings = append(drawings, drawing{
 			name: "growth-" + g.scenario, title: "Scenario " + g.scenario + ": medians of slices, bars show the range",
 			width: 720, height: 200*lengthOf(rows) + 44,
@@ -94,8 +97,8 @@ func (r *Run) drawGrowth() (drawings []drawing) {
 	return drawings
 }
 
-// one returns a spread containing only v, or an empty one if v is not finite.
-func one(v float64) spread {
+// singleValue returns a spread containing only v, or an empty one if v is not finite.
+func singleValue(v float64) spread {
 	if math.IsNaN(v) || math.IsInf(v, 0) {
 		return spread{median: math.NaN()}
 	}
@@ -106,16 +109,16 @@ func one(v float64) spread {
 // all nodes.
 func (r *Result) logRate() spread {
 	if r.Cluster == nil {
-		return one(math.NaN())
+		return singleValue(math.NaN())
 	}
-	return one(r.Cluster.LogEntries / r.seconds())
+	return singleValue(r.Cluster.LogEntries / r.seconds())
 }
 
 func (r *Result) diskPerRequest() spread {
 	if r.Cluster == nil {
-		return one(math.NaN())
+		return singleValue(math.NaN())
 	}
-	return one(r.perRequest(r.Cluster.DiskBytes))
+	return singleValue(r.perRequest(r.Cluster.DiskBytes))
 }
 
 // growthAxis lays out a group's x axis. It is linear, or logarithmic if the values span more than a decade.
@@ -132,17 +135,22 @@ func newGrowthAxis(g group) growthAxis {
 	if unit := axisUnits[g.axis]; unit != "" {
 		a.title = unit
 	}
-	low, high, labelled := math.Inf(1), 0.0, false
+
+	low := math.Inf(1)
+	high := 0.0
+	labelled := false
 	var values []float64
 	for _, res := range g.results {
 		v := res.Point.Value
-		low, high = min(low, v), max(high, v)
+		low = min(low, v)
+		high = max(high, v)
 		labelled = labelled || res.Point.Label != ""
 		if name := res.Point.tick(); !slices.Contains(a.ranked, name) {
 			a.ranked = append(a.ranked, name)
 			values = append(values, v)
 		}
 	}
+
 	a.log = !labelled && low > 0 && high > 10*low
 	if !a.log && (labelled || high > 10*low) {
 		for i, name := range a.ranked {
@@ -150,6 +158,7 @@ func newGrowthAxis(g group) growthAxis {
 		}
 		return a
 	}
+
 	for i, name := range a.ranked {
 		if a.log {
 			values[i] = math.Log10(values[i])
@@ -190,6 +199,7 @@ func (a growthAxis) panel(g group, title, unit string, value func(*Result) sprea
 	p := newPlot(title, a.title, unit)
 	p.Add(newGrid())
 	p.X.Tick.Marker = a.ticks
+
 	drawn := false
 	for i, system := range g.systems() {
 		var pts points
@@ -204,13 +214,17 @@ func (a growthAxis) panel(g group, title, unit string, value func(*Result) sprea
 	if !drawn {
 		return nil
 	}
+
 	fromZero(&p.Y)
-	first, last := math.Inf(1), math.Inf(-1)
+	first := math.Inf(1)
+	last := math.Inf(-1)
 	for _, t := range a.ticks {
-		first, last = min(first, t.Value), max(last, t.Value)
+		first = min(first, t.Value)
+		last = max(last, t.Value)
 	}
-	room := max(last-first, 1e-9) / 12
-	p.X.Min, p.X.Max = first-room, last+room
+	padding := max(last-first, 1e-9) / 12
+	p.X.Min = first - padding
+	p.X.Max = last + padding
 	return p
 }
 
@@ -228,6 +242,7 @@ func addLine(p *plot.Plot, pts points, i int) bool {
 	if err != nil {
 		return false
 	}
+
 	line.LineStyle = lineStyle(i)
 	dots.GlyphStyle = draw.GlyphStyle{Color: palette[i%len(palette)], Radius: 2.6, Shape: draw.CircleGlyph{}}
 	bars.LineStyle = draw.LineStyle{Color: palette[i%len(palette)], Width: 0.9}
@@ -248,11 +263,13 @@ func (r *Run) drawLatency() []drawing {
 	p := newPlot("", "percentile", "latency, ms")
 	p.Add(newGrid())
 	p.Y.Scale = plot.LogScale{}
-	p.X.Tick.Marker, p.Y.Tick.Marker = percentTicks(), logTicks{}
+	p.X.Tick.Marker = percentTicks()
+	p.Y.Tick.Marker = logTicks{}
+
 	names := newLegend()
 	n := 0
 	for _, res := range r.drawable() {
-		if res.System != tollgate || !res.main() {
+		if res.System != tollgate || !res.inOverview() {
 			continue
 		}
 		curve := res.Latency.curve()
@@ -263,6 +280,7 @@ func (r *Run) drawLatency() []drawing {
 		if err != nil {
 			continue // unreachable, since histogram values are finite
 		}
+
 		line.LineStyle = lineStyle(n)
 		p.Add(line)
 		names.Add(res.Name(), line)
@@ -271,6 +289,7 @@ func (r *Run) drawLatency() []drawing {
 	if n == 0 {
 		return nil
 	}
+
 	p.X.Min = nearest
 	p.Y.Min = math.Max(p.Y.Min/1.2, minLatency)
 	p.Y.Max *= 1.2
@@ -280,12 +299,12 @@ func (r *Run) drawLatency() []drawing {
 	}}
 }
 
-// main reports whether r belongs in overviews, which omit points on a numeric axis.
-func (r *Result) main() bool { return r.Point == nil || !r.Point.amount() }
+// inOverview reports whether r belongs in overviews, which omit points on a numeric axis.
+func (r *Result) inOverview() bool { return r.Point == nil || !r.Point.isQuantity() }
 
-// amount reports whether p is a quantity, such as 64 connections, 3+2 nodes or 1MiB, rather than a category,
+// isQuantity reports whether p is a quantity, such as 64 connections, 3+2 nodes or 1MiB, rather than a category,
 // such as hmac.
-func (p *Point) amount() bool {
+func (p *Point) isQuantity() bool {
 	return p.Label == "" || strings.ContainsAny(p.Label[:1], "0123456789")
 }
 
@@ -301,6 +320,7 @@ func (l Latency) curve() (points plotter.XYs) {
 		}
 		return points
 	}
+
 	end := math.Min(math.Log10(float64(h.TotalCount())), farthest)
 	for x := nearest; ; x += 1.0 / perDecade {
 		x = math.Min(x, end)
@@ -353,10 +373,11 @@ func (r *Run) drawPeers() (drawings []drawing) {
 			names[i] = res.System
 		}
 		ours := slices.Index(names, tollgate)
+
 		panels := []*plot.Plot{
-			bars(names, ours, "Throughput", "req/s", g.each(func(res *Result) float64 { return requestsPerSecond.over(res.Slices).median })),
-			bars(nil, ours, "CPU time", "µs per request", g.each(func(res *Result) float64 { return cpuPerRequest.over(res.Slices).median })),
-			bars(nil, ours, "p99 latency", "ms", g.each(func(res *Result) float64 { return tailLatency.over(res.Slices).median })),
+			bars(names, ours, "Throughput", "req/s", g.each(requestsPerSecond.medianOf)),
+			bars(nil, ours, "CPU time", "µs per request", g.each(cpuPerRequest.medianOf)),
+			bars(nil, ours, "p99 latency", "ms", g.each(tailLatency.medianOf)),
 		}
 		if slices.ContainsFunc(g.results, func(res *Result) bool { return res.Exactness != nil }) {
 			panels = append(panels, bars(nil, ours, "Over the limit", "units", g.each(func(res *Result) float64 {
@@ -366,10 +387,13 @@ func (r *Run) drawPeers() (drawings []drawing) {
 				return float64(res.Exactness.Over)
 			})))
 		}
+
 		drawings = append(drawings, drawing{
-			name: "peers-" + g.scenario, title: "Scenario " + g.scenario + ": systems compared in one run on one machine, medians of slices",
-			width: 240 + 150*lengthOf(panels), height: 110 + 30*lengthOf(names),
-			draw: func(c draw.Canvas) { drawPanels(c, [][]*plot.Plot{panels}) },
+			name:   "peers-" + g.scenario,
+			title:  "Scenario " + g.scenario + ": systems compared in one run on one machine, medians of slices",
+			width:  240 + 150*lengthOf(panels),
+			height: 110 + 30*lengthOf(names),
+			draw:   func(c draw.Canvas) { drawPanels(c, [][]*plot.Plot{panels}) },
 		})
 	}
 	return drawings
@@ -391,6 +415,7 @@ func bars(names []string, ours int, title, unit string, values []float64) *plot.
 	grid := newGrid()
 	grid.Horizontal.Color = nil // horizontal lines would cross the labels
 	p.Add(grid)
+
 	ticks := make(plot.ConstantTicks, len(values))
 	top := 0.0
 	style := textStyle(8.5, black)
@@ -402,6 +427,7 @@ func bars(names []string, ours int, title, unit string, values []float64) *plot.
 		if names != nil {
 			ticks[i].Label = names[i]
 		}
+
 		label := plotter.Labels{
 			XYs:       plotter.XYs{{Y: y}},
 			Labels:    []string{digits(v)},
@@ -419,10 +445,14 @@ func bars(names []string, ours int, title, unit string, values []float64) *plot.
 		}
 		p.Add(&label)
 	}
-	p.Y.Tick.Marker, p.Y.Tick.Length = ticks, 0
-	p.Y.Min, p.Y.Max = -0.6, float64(len(values))-0.4
+
+	p.Y.Tick.Marker = ticks
+	p.Y.Tick.Length = 0
+	p.Y.Min = -0.6
+	p.Y.Max = float64(len(values)) - 0.4
 	p.X.Tick.Marker = evenTicks(top, 2)
-	p.X.Min, p.X.Max = 0, 1.05*top
+	p.X.Min = 0
+	p.X.Max = 1.05 * top
 	if top == 0 {
 		p.X.Max = 1
 	}
@@ -438,6 +468,7 @@ func (r *Run) drawTime() (drawings []drawing) {
 		if !slices.Contains(eventful, res.Scenario) || res.System != tollgate || res.Point != nil || len(res.Slices) < 2 {
 			continue
 		}
+
 		panels := []*plot.Plot{
 			res.timeline("Throughput", "req/s", requestsPerSecond),
 			res.timeline("Median latency", "ms", medianLatency),
@@ -447,10 +478,14 @@ func (r *Run) drawTime() (drawings []drawing) {
 		if len(panels) == 0 {
 			continue
 		}
+
 		drawings = append(drawings, drawing{
-			name: "time-" + res.Scenario, title: fmt.Sprintf("Scenario %s over time (%s), one point per slice of %.3g s", res.Scenario, res.Load, res.Slices[0].Seconds),
-			width: 780, height: 250,
-			draw: func(c draw.Canvas) { drawPanels(c, [][]*plot.Plot{panels}) },
+			name: "time-" + res.Scenario,
+			title: fmt.Sprintf("Scenario %s over time (%s), one point per slice of %.3g s",
+				res.Scenario, res.Load, res.Slices[0].Seconds),
+			width:  780,
+			height: 250,
+			draw:   func(c draw.Canvas) { drawPanels(c, [][]*plot.Plot{panels}) },
 		})
 	}
 	return drawings
@@ -460,20 +495,24 @@ func (r *Run) drawTime() (drawings []drawing) {
 func (r *Result) timeline(title, unit string, f figure) *plot.Plot {
 	p := newPlot(title, "seconds since measurement started", unit)
 	p.Add(newGrid())
+
 	var pts points
 	at := 0.0
 	for _, s := range r.Slices {
-		if v := one(f.of(s)); v.known() {
+		if v := singleValue(f.value(s)); v.known() {
 			pts.XYs = append(pts.XYs, plotter.XY{X: at + s.Seconds/2, Y: v.median})
 			pts.YErrors = append(pts.YErrors, struct{ Low, High float64 }{})
 		}
 		at += s.Seconds
 	}
-	if !addLine(p, pts, 0) {
+	drawn := addLine(p, pts, 0)
+	if !drawn {
 		return nil
 	}
+
 	fromZero(&p.Y)
 	p.X.Tick.Marker = evenTicks(at, 5)
-	p.X.Min, p.X.Max = 0, at
+	p.X.Min = 0
+	p.X.Max = at
 	return p
 }

@@ -27,6 +27,13 @@ func (e *Exactness) Add(other Exactness) {
 	e.Late += other.Late
 }
 
+// Add counts a caller and the units that it lost.
+func (g *LossGroup) Add(loss uint64) {
+	g.Callers++
+	g.Units += loss
+	g.Most = max(g.Most, loss)
+}
+
 // Add adds the nodes' activity in another round.
 func (c *Cluster) Add(other *Cluster) {
 	c.LogEntries += other.LogEntries

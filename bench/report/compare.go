@@ -15,21 +15,21 @@ import (
 const (
 	// alpha is the significance level, or the accepted false positive rate.
 	alpha = 0.05
-	// leastSlices is the smallest sample size at which the Mann-Whitney test can reach alpha.
-	leastSlices = 4
-	// mostNoise is the noise level above which agreement between two runs is meaningless, and is therefore not
+	// minSlices is the smallest sample size at which the Mann-Whitney test can reach alpha.
+	minSlices = 4
+	// maxNoise is the noise level above which agreement between two runs is meaningless, and is therefore not
 	// reported. Effects confined to a few slices, such as failover latency, show in plots rather than in
 	// medians.
-	mostNoise = 0.5
+	maxNoise = 0.5
 )
 
 // Comparison is the result of Compare.
 type Comparison struct {
 	a, b *Run
 	// pairs holds the metrics that both runs have, ordered by metric and then by the order of results in run a.
-	// The apart field lists the results that could not be paired.
-	pairs []pair
-	apart []reason
+	// The unpaired field lists the results that could not be paired.
+	pairs    []pair
+	unpaired []reason
 	// broken names results that failed in one run only.
 	broken []reason
 }
@@ -52,38 +52,7 @@ type pair struct {
 // Compare compares two runs, pairing their results by name.
 func Compare(a, b *Run) *Comparison {
 	c := &Comparison{a: a, b: b}
-	type both struct {
-		a, b  *Result
-		drift float64
-	}
-	var paired []both
-	for i := range a.Results {
-		old := &a.Results[i]
-		at := slices.IndexFunc(b.Results, func(r Result) bool { return r.Name() == old.Name() })
-		if at < 0 {
-			c.apart = append(c.apart, reason{old.Name(), "only in the old run"})
-			continue
-		}
-		now := &b.Results[at]
-		switch {
-		case len(old.Failed) > 0 && len(now.Failed) > 0:
-			c.apart = append(c.apart, reason{old.Name(), "failed in both runs"})
-		case len(old.Failed) > 0:
-			c.broken = append(c.broken, reason{old.Name(), "failed in the old run: " + old.Failed[0]})
-		case len(now.Failed) > 0:
-			c.broken = append(c.broken, reason{old.Name(), "failed in the new run: " + now.Failed[0]})
-		case old.Load != now.Load:
-			c.apart = append(c.apart, reason{old.Name(), "different load: " + old.Load + ", then " + now.Load})
-		default:
-			paired = append(paired, both{old, now, b.speedAround(at)/a.speedAround(i) - 1})
-		}
-	}
-	for i := range b.Results {
-		name := b.Results[i].Name()
-		if !slices.ContainsFunc(a.Results, func(r Result) bool { return r.Name() == name }) {
-			c.apart = append(c.apart, reason{name, "only in the new run"})
-		}
-	}
+	paired := c.pairResults()
 	for _, f := range figures {
 		for _, r := range paired {
 			if p := newPair(f, r.a, r.b, r.drift); p.a.known() && p.b.known() {
@@ -92,6 +61,48 @@ func Compare(a, b *Run) *Comparison {
 		}
 	}
 	return c
+}
+
+// resultPair holds one result from both runs. Its drift is as in pair, but is NaN if speed was not measured.
+type resultPair struct {
+	a, b  *Result
+	drift float64
+}
+
+// pairResults returns the results that can be compared, and records why the others can't.
+func (c *Comparison) pairResults() (paired []resultPair) {
+	a := c.a
+	b := c.b
+	for i := range a.Results {
+		old := &a.Results[i]
+		at := slices.IndexFunc(b.Results, func(r Result) bool { return r.Name() == old.Name() })
+		if at < 0 {
+			c.unpaired = append(c.unpaired, reason{old.Name(), "only in the old run"})
+			continue
+		}
+
+		now := &b.Results[at]
+		switch {
+		case len(old.Failed) > 0 && len(now.Failed) > 0:
+			c.unpaired = append(c.unpaired, reason{old.Name(), "failed in both runs"})
+		case len(old.Failed) > 0:
+			c.broken = append(c.broken, reason{old.Name(), "failed in the old run: " + old.Failed[0]})
+		case len(now.Failed) > 0:
+			c.broken = append(c.broken, reason{old.Name(), "failed in the new run: " + now.Failed[0]})
+		case old.Load != now.Load:
+			c.unpaired = append(c.unpaired, reason{old.Name(), "different load: " + old.Load + ", then " + now.Load})
+		default:
+			paired = append(paired, resultPair{old, now, b.speedAround(at)/a.speedAround(i) - 1})
+		}
+	}
+
+	for i := range b.Results {
+		name := b.Results[i].Name()
+		if !slices.ContainsFunc(a.Results, func(r Result) bool { return r.Name() == name }) {
+			c.unpaired = append(c.unpaired, reason{name, "only in the new run"})
+		}
+	}
+	return paired
 }
 
 // speedAround averages the machine speeds measured before results i and i+1, because one short sample is
@@ -115,6 +126,7 @@ func newPair(f figure, a, b *Result, drift float64) pair {
 	if !p.a.known() || !p.b.known() {
 		return p
 	}
+
 	p.noise = noise(f, p.a, p.b, p.drift)
 	thresholds := benchmath.Thresholds{CompareAlpha: alpha}
 	p.p = benchmath.AssumeNothing.Compare(
@@ -147,13 +159,13 @@ func (p pair) delta() float64 {
 	return p.b.median/p.a.median - 1
 }
 
-// few reports whether there are too few slices to detect a difference.
-func (p pair) few() bool { return min(len(p.a.values), len(p.b.values)) < leastSlices }
+// tooFewSlices reports whether there are too few slices to detect a difference.
+func (p pair) tooFewSlices() bool { return min(len(p.a.values), len(p.b.values)) < minSlices }
 
 // differs reports whether the change is statistically significant and exceeds the noise. Changes are compared
 // as ratios, so halving counts the same as doubling.
 func (p pair) differs() bool {
-	if p.few() || p.p >= alpha {
+	if p.tooFewSlices() || p.p >= alpha {
 		return false
 	}
 	d := p.delta()
@@ -163,8 +175,8 @@ func (p pair) differs() bool {
 	return math.Abs(math.Log1p(d)) > math.Log1p(p.noise)
 }
 
-// blind reports whether the comparison is inconclusive.
-func (p pair) blind() bool { return p.few() || p.noise > mostNoise && !p.differs() }
+// inconclusive reports whether the comparison is inconclusive.
+func (p pair) inconclusive() bool { return p.tooFewSlices() || (p.noise > maxNoise && !p.differs()) }
 
 // better reports whether the change is an improvement.
 func (p pair) better() bool { return (p.b.median > p.a.median) == p.figure.higher }
@@ -199,10 +211,11 @@ func (c *Comparison) Write(w io.Writer) error {
 	for _, f := range figures {
 		c.writeFigure(&out, f)
 	}
-	writeReasons(&out, "not compared:", c.apart)
+	writeReasons(&out, "not compared:", c.unpaired)
 	writeReasons(&out, "failed in one run only:", c.broken)
 	c.writeLegend(&out)
 	fmt.Fprintf(&out, "\n%s\n", c.verdict())
+
 	var text strings.Builder
 	for line := range strings.Lines(out.String()) {
 		text.WriteString(strings.TrimRight(line, " \n") + "\n") // tables leave trailing spaces
@@ -217,13 +230,17 @@ func (c *Comparison) writeHead(out *bytes.Buffer) {
 		name string
 		*Run
 	}{{"old", c.a}, {"new", c.b}} {
-		fmt.Fprintf(out, "%s: %s, %s, %s\n     %s\n", run.name, shortCommit(run.Commit), run.Began.UTC().Format(timeLayout), run.Machine, run.Command)
+		fmt.Fprintf(out, "%s: %s, %s, %s\n     %s\n",
+			run.name, shortCommit(run.Commit), run.Began.UTC().Format(timeLayout), run.Machine, run.Command)
 	}
+
 	if median, low, high, ok := c.drift(); ok {
-		fmt.Fprintf(out, "machine speed, new relative to old: median %s, from %s to %s for individual results\n", change(median), change(low), change(high))
+		fmt.Fprintf(out, "machine speed, new relative to old: median %s, from %s to %s for individual results\n",
+			change(median), change(low), change(high))
 	} else {
 		fmt.Fprintln(out, "machine speed: not measured in both runs, so drift is not accounted for")
 	}
+
 	if c.a.Machine != c.b.Machine {
 		fmt.Fprintln(out, "WARNING: the machines differ; a difference may come from the hardware rather than the code")
 	}
@@ -263,11 +280,13 @@ func (c *Comparison) writeFigure(out *bytes.Buffer, f figure) {
 	if len(rows) == 0 {
 		return
 	}
+
 	fmt.Fprintln(out)
 	tw := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(tw, "%s\told\tnew\tdelta\tnoise\t\n", f.name)
 	for _, p := range rows {
-		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t(p=%.3f n=%s)\n", p.name, p.a, p.b, p.told(), plusMinus(p.noise), p.p, p.sizes())
+		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t(p=%.3f n=%s)\n",
+			p.name, p.a, p.b, p.deltaText(), plusMinus(p.noise), p.p, p.sizes())
 	}
 	if a, b, n := geomean(rows); n > 0 {
 		fmt.Fprintf(tw, "geomean of %d\t%s\t%s\t%s\t\t\n", n, digits(a), digits(b), change(b/a-1))
@@ -275,10 +294,10 @@ func (c *Comparison) writeFigure(out *bytes.Buffer, f figure) {
 	_ = tw.Flush() // writing to memory cannot fail
 }
 
-// told formats the change, using "~" if it is within the noise and "?" if it is inconclusive.
-func (p pair) told() string {
+// deltaText formats the change, using "~" if it is within the noise and "?" if it is inconclusive.
+func (p pair) deltaText() string {
 	switch {
-	case p.blind():
+	case p.inconclusive():
 		return "?"
 	case !p.differs():
 		return "~"
@@ -337,54 +356,60 @@ machine speed, because a slow machine affects all slices alike.
 A delta is shown only if the median changed by more than the noise and a Mann-Whitney test agrees (p < %.2f),
 since with this many figures, some pass that test by chance. Otherwise the delta is ~, or ? if the comparison is
 inconclusive because a run has fewer than %d slices or the noise exceeds %.0f %%.
-`, strings.Join(floors, ", "), alpha, leastSlices, 100*mostNoise)
+`, strings.Join(floors, ", "), alpha, minSlices, 100*maxNoise)
 }
 
 // verdict summarizes whether the runs differ.
 func (c *Comparison) verdict() string {
-	var told, differ []pair
+	var conclusive, differ []pair
 	for _, p := range c.pairs {
-		if !p.blind() {
-			told = append(told, p)
+		if !p.inconclusive() {
+			conclusive = append(conclusive, p)
 		}
 		if p.differs() {
 			differ = append(differ, p)
 		}
 	}
+
 	words := ""
-	switch blind := len(c.pairs) - len(told); {
+	switch inconclusive := len(c.pairs) - len(conclusive); {
 	case len(c.broken) > 0 || len(differ) > 0:
 		words = c.disagreement(differ)
 	case len(c.pairs) == 0:
 		words = "the runs cannot be compared: they have no figure in common"
-	case len(told) <= blind:
-		words = fmt.Sprintf("the runs cannot be compared: %d of %s have too few slices or too much noise", blind, plural(uint64(len(c.pairs)), "figure"))
-		if len(told) > 0 {
-			words += "; " + within("none of the others", told)
+	case len(conclusive) <= inconclusive:
+		words = fmt.Sprintf("the runs cannot be compared: %d of %s have too few slices or too much noise",
+			inconclusive, plural(uint64(len(c.pairs)), "figure"))
+		if len(conclusive) > 0 {
+			words += "; " + within("none of the others", conclusive)
 		}
 	case c.same():
-		words = "the runs agree: " + within("none of "+plural(uint64(len(told)), "figure"), told) + c.leftOut(blind)
+		words = "the runs agree: " + within("none of "+plural(uint64(len(conclusive)), "figure"), conclusive) +
+			c.leftOut(inconclusive)
 	default:
-		words = "no significant difference: " + within("none of "+plural(uint64(len(told)), "figure"), told) + c.leftOut(blind)
+		words = "no significant difference: " + within("none of "+plural(uint64(len(conclusive)), "figure"), conclusive) +
+			c.leftOut(inconclusive)
 	}
-	if n := len(c.apart); n > 0 {
+
+	if n := len(c.unpaired); n > 0 {
 		words += "\nnot compared: " + plural(uint64(n), "result")
 	}
 	return words
 }
 
 // leftOut describes the metrics that the verdict excludes.
-func (c *Comparison) leftOut(blind int) string {
-	if blind == 0 {
+func (c *Comparison) leftOut(inconclusive int) string {
+	if inconclusive == 0 {
 		return ""
 	}
-	return fmt.Sprintf("\nexcluded for too few slices or too much noise: %s of %d", plural(uint64(blind), "figure"), len(c.pairs))
+	return fmt.Sprintf("\nexcluded for too few slices or too much noise: %s of %d",
+		plural(uint64(inconclusive), "figure"), len(c.pairs))
 }
 
 // within describes the noise range of the unchanged metrics.
-func within(none string, told []pair) string {
-	noises := make([]float64, len(told))
-	for i, p := range told {
+func within(none string, conclusive []pair) string {
+	noises := make([]float64, len(conclusive))
+	for i, p := range conclusive {
 		noises[i] = p.noise
 	}
 	slices.Sort(noises)
@@ -405,16 +430,19 @@ func (c *Comparison) disagreement(differ []pair) string {
 				better++
 			}
 		}
-		words := fmt.Sprintf("%d of %s differ beyond their noise, %d for the better", len(differ), plural(uint64(len(c.pairs)), "figure"), better)
+		words := fmt.Sprintf("%d of %s differ beyond their noise, %d for the better",
+			len(differ), plural(uint64(len(c.pairs)), "figure"), better)
+
 		var names []string
 		for _, p := range differ[:min(len(differ), shownDiffering)] {
-			names = append(names, fmt.Sprintf("%s %s %s (noise %s)", p.name, p.figure.name, p.told(), plusMinus(p.noise)))
+			names = append(names, fmt.Sprintf("%s %s %s (noise %s)", p.name, p.figure.name, p.deltaText(), plusMinus(p.noise)))
 		}
 		if rest := len(differ) - len(names); rest > 0 {
 			names = append(names, fmt.Sprintf("and %d more", rest))
 		}
 		parts = append(parts, words+":\n  "+strings.Join(names, "\n  ")+"\n")
 	}
+
 	words := "the runs differ: "
 	if c.same() {
 		words = "the runs do NOT agree: "

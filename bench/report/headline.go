@@ -39,7 +39,9 @@ func (p *page) planMedians(scenario, label string) Medians {
 // plans shows what a monthly quota and a rate limit per API key add to a load.
 func (p *page) plans() {
 	var loads []string
-	for _, c := range []struct{ scenario, columns string }{{"plan", "first three figures"}, {"plan-rate", "last two figures"}} {
+	for _, c := range []struct{ scenario, columns string }{
+		{"plan", "first three figures"}, {"plan-rate", "last two figures"},
+	} {
 		if res := p.run.Find(c.scenario + "/limits=none"); res != nil {
 			loads = append(loads, fmt.Sprintf("The load for the %s is %s.", c.columns, shorter.Replace(res.Load)))
 		}
@@ -47,18 +49,26 @@ func (p *page) plans() {
 	if len(loads) == 0 {
 		return
 	}
-	base, pacedBase := p.planMedians("plan", "none"), p.planMedians("plan-rate", "none")
+
+	base := p.planMedians("plan", "none")
+	pacedBase := p.planMedians("plan-rate", "none")
 	var rows [][]string
 	for _, row := range planRows {
-		m, paced := p.planMedians("plan", row.label), p.planMedians("plan-rate", row.label)
+		m := p.planMedians("plan", row.label)
+		paced := p.planMedians("plan-rate", row.label)
 		rows = append(rows, []string{
-			row.limits, digits(m.CPU), digits(m.CPU / base.CPU), digits(m.P50), digits(paced.P50), digits(paced.Above(pacedBase).P50), row.goal,
+			row.limits, digits(m.CPU), digits(m.CPU / base.CPU), digits(m.P50), digits(paced.P50),
+			digits(paced.Above(pacedBase).P50), row.goal,
 		})
 	}
-	p.sayf("## A rate limit plus a quota")
-	p.sayf("Three nodes check 50,000 API keys with a long tail, and forward to a backend. The rows take turns, and none of their\n"+
+
+	p.paragraphf("## A rate limit plus a quota")
+	p.paragraphf("Three nodes check 50,000 API keys with a long tail, and forward to a backend. The rows take turns, "+
+		"and none of their\n"+
 		"requests is rejected. %s", strings.Join(loads, " "))
-	p.table(1, []string{"limits per consumer", "CPU µs", "ratio to none", "p50 ms", "p50 ms at a fixed rate", "added p50 ms", "goal"}, rows)
+	p.table(1, []string{
+		"limits per consumer", "CPU µs", "ratio to none", "p50 ms", "p50 ms at a fixed rate", "added p50 ms", "goal",
+	}, rows)
 }
 
 // added compares each system's latency with the backend's own latency.
@@ -67,27 +77,35 @@ func (p *page) added() {
 	if at < 0 {
 		return
 	}
+
 	direct := &p.run.Results[at]
 	var rows [][]string
 	service := false
-	for _, group := range []struct{ scenario, work string }{{"latency", "proxying"}, {"open-loop", "proxying, and a limit shared by three nodes"}} {
+	for _, group := range []struct{ scenario, work string }{
+		{"latency", "proxying"}, {"open-loop", "proxying, and a limit shared by three nodes"},
+	} {
 		for _, res := range p.run.drawable() {
 			if res.Scenario != group.scenario || res.System == Direct {
 				continue
 			}
-			m, work := res.Medians().Above(direct.Medians()), group.work
+			m := res.Medians().Above(direct.Medians())
+			work := group.work
 			if res.Scenario == "open-loop" && res.System != tollgate {
-				m, work, service = res.Medians(), "only a limit shared by three instances", true
+				m = res.Medians()
+				work = "only a limit shared by three instances"
+				service = true
 			}
 			rows = append(rows, []string{res.system(), work, digits(m.P50), digits(m.P99), digits(m.CPU)})
 		}
 	}
-	p.sayf("## Added latency and CPU")
-	p.sayf("Each proxy's latency, minus that of the same load (%s) sent straight to the backend. CPU time per request\n"+
+
+	p.paragraphf("## Added latency and CPU")
+	p.paragraphf("Each proxy's latency, minus that of the same load (%s) sent straight to the backend. CPU time per request\n"+
 		"is higher than at full load, because fewer requests share each wake-up.", shorter.Replace(direct.Load))
 	p.table(2, []string{"system", "work", "added p50 ms", "added p99 ms", "CPU µs"}, rows)
 	if service {
-		p.sayf("A rate limit service forwards nothing, so its row shows the whole gRPC call that a proxy would wait for. That proxy's\n" +
+		p.paragraphf("A rate limit service forwards nothing, so its row shows the whole gRPC call that a proxy would " +
+			"wait for. That proxy's\n" +
 			"own latency and CPU time come on top.")
 	}
 }
@@ -104,20 +122,24 @@ var limitCosts = []struct{ load, with, without, goal string }{
 func (p *page) limitCost() {
 	var rows [][]string
 	for _, c := range limitCosts {
-		with, without := p.passed(c.with), p.passed(c.without)
+		with := p.passed(c.with)
+		without := p.passed(c.without)
 		if with == nil || without == nil {
 			continue
 		}
-		m, base := with.Medians(), without.Medians()
+		m := with.Medians()
+		base := without.Medians()
 		rows = append(rows, []string{
-			c.load, shorter.Replace(with.Load), digits(base.CPU), digits(m.CPU), digits(m.CPU / base.CPU), digits(m.Above(base).P50), c.goal,
+			c.load, shorter.Replace(with.Load), digits(base.CPU), digits(m.CPU), digits(m.CPU / base.CPU),
+			digits(m.Above(base).P50), c.goal,
 		})
 	}
 	if len(rows) == 0 {
 		return
 	}
-	p.sayf("### The cost of a limit per API key")
-	p.sayf("Three nodes check API keys and forward to a backend, with and without a per-key limit.")
+
+	p.paragraphf("### The cost of a limit per API key")
+	p.paragraphf("Three nodes check API keys and forward to a backend, with and without a per-key limit.")
 	p.table(2, []string{"callers", "load", "CPU µs without", "CPU µs with", "ratio", "added p50 ms", "goal"}, rows)
 }
 
@@ -130,19 +152,24 @@ func (p *page) loss() {
 		}
 		var rows [][]string
 		for _, g := range res.Loss.Groups {
-			rows = append(rows, []string{g.Kind, thousands(g.Callers), digits(float64(g.Units) / float64(g.Callers)), thousands(g.Most)})
+			rows = append(rows, []string{
+				g.Kind, thousands(g.Callers), digits(float64(g.Units) / float64(g.Callers)), thousands(g.Most),
+			})
 		}
+
 		if !titled {
-			p.sayf("### Units lost to a crash")
+			p.paragraphf("### Units lost to a crash")
 			titled = true
 		}
 		if res.Scenario == "plan-failover" {
-			p.sayf("In `%s`, the killed leader %s. *Idle* callers began to exceed their rate limit after the\n"+
+			p.paragraphf("In `%s`, the killed leader %s. *Idle* callers began to exceed their rate limit after the\n"+
 				"kill, and *busy* ones before it. Each caller's worst window counts as its loss.", res.Name(), res.Loss.held())
 		} else {
-			p.sayf("In `%s`, the leader is killed, and callers are then driven to their limits. The killed node %s.\n"+
-				"Before the kill, *idle* callers had sent nothing, *rare* ones at most one request to that node, and *busy* ones more. The run\n"+
-				"fails if a caller loses more than the [guarantees](../docs/concepts/guarantees.md) allow.", res.Name(), res.Loss.held())
+			p.paragraphf("In `%s`, the leader is killed, and callers are then driven to their limits. The killed node %s.\n"+
+				"Before the kill, *idle* callers had sent nothing, *rare* ones at most one request to that node, "+
+				"and *busy* ones more. The run\n"+
+				"fails if a caller loses more than the [guarantees](../docs/concepts/guarantees.md) allow.",
+				res.Name(), res.Loss.held())
 		}
 		p.table(1, []string{"kind", "callers at their limit", "mean loss", "largest loss"}, rows)
 	}
@@ -154,15 +181,18 @@ func (p *page) failover() {
 	for _, res := range p.all() {
 		if n := len(res.Failovers); n > 0 {
 			rows = append(rows, []string{
-				shorter.Replace(res.Load), fmt.Sprint(n), digits(res.FailoverTime(50)), digits(res.FailoverTime(99)), digits(res.FailoverTime(100)),
+				shorter.Replace(res.Load), fmt.Sprint(n), digits(res.FailoverTime(50)), digits(res.FailoverTime(99)),
+				digits(res.FailoverTime(100)),
 			})
 		}
 	}
 	if len(rows) == 0 {
 		return
 	}
-	p.sayf("## Failover")
-	p.sayf("The time from killing the leader's process until both other nodes again admit requests that need the Raft log. Requests\n" +
+
+	p.paragraphf("## Failover")
+	p.paragraphf("The time from killing the leader's process until both other nodes again admit requests that need " +
+		"the Raft log. Requests\n" +
 		"that a lease covers don't wait. With fewer than 100 kills, p99 is the slowest one.")
 	p.table(1, []string{"load", "kills", "p50 ms", "p99 ms", "slowest ms"}, rows)
 }

@@ -42,12 +42,14 @@ func (r *Run) plots(dir string, dpi int) ([]string, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
+
 	var drawings []drawing
 	drawings = append(drawings, r.drawLatency()...)
 	drawings = append(drawings, r.drawGrowth()...)
 	drawings = append(drawings, r.drawPeers()...)
 	drawings = append(drawings, r.drawTime()...)
 	drawings = append(drawings, r.drawLog()...)
+
 	var paths []string
 	for _, d := range drawings {
 		for _, format := range []struct {
@@ -82,10 +84,13 @@ func (r *Run) drawFramed(c draw.Canvas, d drawing) {
 	c.SetColor(white)
 	c.Fill(c.Rectangle.Path())
 	c = draw.Crop(c, margin, -margin, margin, -margin)
-	title, foot := textStyle(13, black), textStyle(7.5, gray)
+
+	title := textStyle(13, black)
+	foot := textStyle(7.5, gray)
 	title.YAlign = draw.YTop
 	c.FillText(title, vg.Point{X: c.Min.X, Y: c.Max.Y}, d.title)
-	c.FillText(foot, c.Min, fmt.Sprintf("%s, commit %s; %s", r.Began.UTC().Format(timeLayout), shortCommit(r.Commit), r.Machine))
+	c.FillText(foot, c.Min, fmt.Sprintf("%s, commit %s; %s",
+		r.Began.UTC().Format(timeLayout), shortCommit(r.Commit), r.Machine))
 	d.draw(draw.Crop(c, 0, 0, 18, -26))
 }
 
@@ -136,16 +141,20 @@ func textStyle(size vg.Length, c color.Color) text.Style {
 // newPlot returns an empty panel in the common style.
 func newPlot(title, x, y string) *plot.Plot {
 	p := plot.New()
-	p.Title.Text, p.X.Label.Text, p.Y.Label.Text = title, x, y
+	p.Title.Text = title
+	p.X.Label.Text = x
+	p.Y.Label.Text = y
 	p.Title.TextStyle = restyle(p.Title.TextStyle, 10.5, black)
 	p.Title.Padding = 6
+
 	for _, axis := range []*plot.Axis{&p.X, &p.Y} {
 		axis.Label.TextStyle = restyle(axis.Label.TextStyle, 9, black)
 		axis.Label.Padding = 3
 		axis.Tick.Label = restyle(axis.Tick.Label, 8.5, black)
 		axis.Tick.Length = 4
 		axis.Padding = 0
-		axis.LineStyle.Color, axis.Tick.LineStyle.Color = gray, gray
+		axis.LineStyle.Color = gray
+		axis.Tick.LineStyle.Color = gray
 	}
 	return p
 }
@@ -153,21 +162,24 @@ func newPlot(title, x, y string) *plot.Plot {
 // newGrid returns a light background grid.
 func newGrid() *plotter.Grid {
 	grid := plotter.NewGrid()
-	grid.Vertical.Color, grid.Horizontal.Color = light, light
+	grid.Vertical.Color = light
+	grid.Horizontal.Color = light
 	return grid
 }
 
 // restyle changes a style's size and color but keeps its alignment.
 func restyle(old text.Style, size vg.Length, c color.Color) text.Style {
 	s := textStyle(size, c)
-	s.XAlign, s.YAlign = old.XAlign, old.YAlign
+	s.XAlign = old.XAlign
+	s.YAlign = old.YAlign
 	return s
 }
 
 // fromZero extends an axis from 0 to a tick above its maximum, so that adjacent panels line up.
 func fromZero(a *plot.Axis) {
 	ticks := evenTicks(a.Max*1.04, 4)
-	a.Min, a.Max = 0, ticks[len(ticks)-1].Value
+	a.Min = 0
+	a.Max = ticks[len(ticks)-1].Value
 	a.Tick.Marker = ticks
 }
 
@@ -176,6 +188,7 @@ func evenTicks(top float64, n int) plot.ConstantTicks {
 	if !(top > 0) || math.IsInf(top, 0) {
 		top = 1
 	}
+
 	decade := math.Pow10(int(math.Floor(math.Log10(top / float64(n)))))
 	step := 10 * decade
 	for _, m := range []float64{1, 2, 2.5, 5} {
@@ -184,6 +197,7 @@ func evenTicks(top float64, n int) plot.ConstantTicks {
 			break
 		}
 	}
+
 	var ticks plot.ConstantTicks
 	for i := 0; ; i++ {
 		v := float64(i) * step
@@ -208,11 +222,13 @@ type logTicks struct{}
 
 // Ticks implements plot.Ticker.
 func (logTicks) Ticks(low, high float64) (ticks []plot.Tick) {
-	first, last := math.Floor(math.Log10(low)), math.Ceil(math.Log10(high))
+	first := math.Floor(math.Log10(low))
+	last := math.Ceil(math.Log10(high))
 	for e := first; e <= last; e++ {
 		for m := 1; m <= 9; m++ {
 			t := plot.Tick{Value: float64(m) * math.Pow(10, e)}
-			if m == 1 || last-first <= 3 && (m == 2 || m == 5) {
+			shortRange := last-first <= 3
+			if m == 1 || (shortRange && (m == 2 || m == 5)) {
 				t.Label = plain(t.Value)
 			}
 			if t.Value >= low*0.999 && t.Value <= high*1.001 {
@@ -241,7 +257,8 @@ type legend struct{ plot.Legend }
 func newLegend() *legend {
 	l := legend{plot.NewLegend()}
 	l.TextStyle = restyle(l.TextStyle, 9, black)
-	l.Top, l.Left = true, true
+	l.Top = true
+	l.Left = true
 	l.Padding = 4
 	l.ThumbnailWidth = 24
 	l.YPosition = draw.PosCenter
@@ -261,7 +278,7 @@ func (r *Run) drawLog() []drawing {
 	var names []string
 	var g group
 	for _, res := range r.drawable() {
-		if res.System == tollgate && res.main() && res.Cluster != nil {
+		if res.System == tollgate && res.inOverview() && res.Cluster != nil {
 			names = append(names, res.Name())
 			g.results = append(g.results, res)
 		}
@@ -269,11 +286,17 @@ func (r *Run) drawLog() []drawing {
 	if len(names) == 0 {
 		return nil
 	}
+
 	panels := []*plot.Plot{
 		bars(names, -1, "Log entries", "entries/s", g.each(func(res *Result) float64 { return res.logRate().median })),
-		bars(nil, -1, "Log entries relative to requests", "entries per 1,000 requests", g.each(func(res *Result) float64 { return 1000 * res.perRequest(res.Cluster.LogEntries) })),
-		bars(nil, -1, "Written to disk, all nodes", "bytes per request", g.each(func(res *Result) float64 { return res.diskPerRequest().median })),
+		bars(nil, -1, "Log entries relative to requests", "entries per 1,000 requests", g.each(func(res *Result) float64 {
+			return 1000 * res.perRequest(res.Cluster.LogEntries)
+		})),
+		bars(nil, -1, "Written to disk, all nodes", "bytes per request", g.each(func(res *Result) float64 {
+			return res.diskPerRequest().median
+		})),
 	}
+
 	return []drawing{{
 		name: "log", title: "Writes in the main scenarios",
 		width: 720, height: 110 + 24*lengthOf(names),

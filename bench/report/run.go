@@ -49,7 +49,8 @@ type Update struct {
 
 // String describes the update in one line.
 func (u Update) String() string {
-	return fmt.Sprintf("%s: %s, commit %s", strings.Join(u.Scenarios, ", "), u.Began.UTC().Format(timeLayout), shortCommit(u.Commit))
+	return fmt.Sprintf("%s: %s, commit %s",
+		strings.Join(u.Scenarios, ", "), u.Began.UTC().Format(timeLayout), shortCommit(u.Commit))
 }
 
 // Machine describes the host that ran the benchmark.
@@ -260,7 +261,7 @@ type Medians struct{ P50, P99, CPU float64 }
 
 // Medians returns the medians over the result's slices.
 func (r *Result) Medians() Medians {
-	return Medians{medianLatency.over(r.Slices).median, tailLatency.over(r.Slices).median, cpuPerRequest.over(r.Slices).median}
+	return Medians{medianLatency.medianOf(r), tailLatency.medianOf(r), cpuPerRequest.medianOf(r)}
 }
 
 // Above returns m with the latencies of base subtracted.
@@ -270,8 +271,8 @@ func (m Medians) Above(base Medians) Medians {
 
 // figure is a metric that can be computed for each slice.
 type figure struct {
-	name string // includes the unit
-	of   func(Slice) float64
+	name  string // includes the unit
+	value func(Slice) float64
 	// higher is true if higher values are better.
 	higher bool
 	// floor is the minimum noise allowed between two runs, as a fraction. See noise.
@@ -291,12 +292,12 @@ var (
 )
 
 // latencyOf wraps a metric function so that it skips slices without responses, which can occur during failover.
-func latencyOf(of func(Slice) float64) func(Slice) float64 {
+func latencyOf(metric func(Slice) float64) func(Slice) float64 {
 	return func(s Slice) float64 {
 		if s.Requests == 0 {
 			return math.NaN()
 		}
-		return of(s)
+		return metric(s)
 	}
 }
 
@@ -319,7 +320,7 @@ type spread struct {
 func (f figure) over(slices []Slice) spread {
 	var values []float64
 	for _, s := range slices {
-		if v := f.of(s); !math.IsNaN(v) && !math.IsInf(v, 0) {
+		if v := f.value(s); !math.IsNaN(v) && !math.IsInf(v, 0) {
 			values = append(values, v)
 		}
 	}
@@ -330,6 +331,12 @@ func (f figure) over(slices []Slice) spread {
 	// Use a confidence of 0, since there are too few slices for a 95% interval.
 	return spread{values: sample.Values, median: benchmath.AssumeNothing.Summary(sample, 0).Center}
 }
+
+// spreadOf computes the metric for a result's slices.
+func (f figure) spreadOf(r *Result) spread { return f.over(r.Slices) }
+
+// medianOf returns the metric's median over a result's slices.
+func (f figure) medianOf(r *Result) float64 { return f.over(r.Slices).median }
 
 // known reports whether s has any values.
 func (s spread) known() bool { return len(s.values) > 0 }
@@ -377,6 +384,7 @@ func (r *Run) Save(dir string) (err error) {
 	if err != nil {
 		return fmt.Errorf("encode the run: %w", err)
 	}
+
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -389,6 +397,7 @@ func (r *Run) Save(dir string) (err error) {
 			_ = os.Remove(f.Name()) // best effort; err is already set
 		}
 	}()
+
 	_, err = f.Write(append(text, '\n'))
 	if err == nil {
 		err = f.Chmod(0o644) // let other users read the results
@@ -399,6 +408,7 @@ func (r *Run) Save(dir string) (err error) {
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
+
 	return os.Rename(f.Name(), filepath.Join(dir, File))
 }
 
@@ -416,6 +426,7 @@ func Load(path string) (*Run, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// Check the version first, since the rest of another format may not decode.
 	var head struct {
 		Format int `json:"format"`
@@ -427,10 +438,13 @@ func Load(path string) (*Run, error) {
 	case head.Format == 0:
 		return nil, fmt.Errorf("%s is not a benchmark report: it has no format", path)
 	case head.Format > Format:
-		return nil, fmt.Errorf("%s has format %d, which is newer than format %d that this version of tollgate reads", path, head.Format, Format)
+		return nil, fmt.Errorf("%s has format %d, which is newer than format %d that this version of tollgate reads",
+			path, head.Format, Format)
 	case head.Format < Format:
-		return nil, fmt.Errorf("%s has format %d, which is older than format %d that this version of tollgate reads", path, head.Format, Format)
+		return nil, fmt.Errorf("%s has format %d, which is older than format %d that this version of tollgate reads",
+			path, head.Format, Format)
 	}
+
 	r := new(Run)
 	if err := json.Unmarshal(text, r); err != nil {
 		return nil, fmt.Errorf("%s cannot be read: %w", path, err)
@@ -492,6 +506,7 @@ func cpuModel(r io.Reader) (string, bool) {
 			found[strings.TrimSpace(key)] = value
 		}
 	}
+
 	for _, key := range []string{"model name", "cpu model", "Model", "Hardware", "cpu"} {
 		if name := found[key]; name != "" {
 			return name, true

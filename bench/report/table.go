@@ -15,7 +15,13 @@ import (
 )
 
 // shorter abbreviates Result.Load to fit its column. The presence of a rate still identifies an open loop.
-var shorter = strings.NewReplacer("closed loop, ", "", "open loop, ", "", " connections", " conns", " connection", " conn", " calls/s", "/s")
+var shorter = strings.NewReplacer(
+	"closed loop, ", "",
+	"open loop, ", "",
+	" connections", " conns",
+	" connection", " conn",
+	" calls/s", "/s",
+)
 
 const tableLegend = `
 load: the number of connections, preceded in an open loop by the offered rate. An open loop measures latency from each
@@ -34,17 +40,30 @@ func (r *Run) WriteTable(w io.Writer) error {
 		fmt.Fprintf(&out, "measured later: %s\n", u)
 	}
 	fmt.Fprintf(&out, "%s\n\n", r.Machine)
-	var notes footnotes
-	var table bytes.Buffer
-	tw := tabwriter.NewWriter(&table, 0, 0, 2, ' ', tabwriter.AlignRight)
+
+	notes := r.writeRows(&out)
+	out.WriteString(tableLegend)
+	notes.write(&out)
+	r.writeEnd(&out)
+
+	_, err := out.WriteTo(w)
+	return err
+}
+
+// writeRows writes the table's header and one line per result, and returns the footnotes that they refer to.
+func (r *Run) writeRows(out *bytes.Buffer) (notes footnotes) {
 	// Left-align the first two columns by hand, because tabwriter aligns all columns the same way.
-	names, loads := []string{"result"}, []string{"load"}
+	names := []string{"result"}
+	loads := []string{"load"}
 	for i := range r.Results {
 		names = append(names, r.Results[i].Name())
 		loads = append(loads, shorter.Replace(r.Results[i].Load))
 	}
 	pad(names)
 	pad(loads)
+
+	var table bytes.Buffer
+	tw := tabwriter.NewWriter(&table, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintf(tw, "%s\t%s\treq/s\tp50\tp99\tp99.9\tp99.99\tmax ms\tµs CPU\trejected\tquota\t\n", names[0], loads[0])
 	for i := range r.Results {
 		res := &r.Results[i]
@@ -52,17 +71,14 @@ func (r *Run) WriteTable(w io.Writer) error {
 		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t  %s\n", names[i+1], loads[i+1],
 			requestsPerSecond.over(res.Slices), latencyText(res, l.P50), latencyText(res, l.P99), latencyText(res, l.P999),
 			latencyText(res, l.P9999), latencyText(res, l.Max), digits(cpuPerRequest.over(res.Slices).median),
-			res.Counts.rejected(), res.Exactness, notes.of(res))
+			res.Counts.rejected(), res.Exactness, notes.references(res))
 	}
 	_ = tw.Flush() // writing to memory cannot fail
+
 	for line := range strings.Lines(table.String()) {
 		out.WriteString(strings.TrimSpace(line) + "\n")
 	}
-	out.WriteString(tableLegend)
-	notes.write(&out)
-	r.writeEnd(&out)
-	_, err := out.WriteTo(w)
-	return err
+	return notes
 }
 
 // latencyText formats a latency, or a placeholder if there were no responses.
@@ -81,6 +97,7 @@ func (r *Run) writeEnd(out *bytes.Buffer) {
 			fmt.Fprintf(out, "  %s: %s\n", m.System, m.Why)
 		}
 	}
+
 	took := time.Duration(r.Seconds * float64(time.Second)).Round(time.Second)
 	failed := r.failed()
 	if len(failed) == 0 {
@@ -109,22 +126,32 @@ func (r *Run) failed() (failed []*Result) {
 func (r *Result) notes() []string {
 	notes := slices.Clone(r.Notes)
 	if n := uint64(len(r.Failovers)); n > 0 {
-		notes = append(notes, fmt.Sprintf("failover took %s ms at p50 and %s ms at p99, over %s", digits(r.FailoverTime(50)), digits(r.FailoverTime(99)), plural(n, "kill")))
+		notes = append(notes, fmt.Sprintf("failover took %s ms at p50 and %s ms at p99, over %s",
+			digits(r.FailoverTime(50)), digits(r.FailoverTime(99)), plural(n, "kill")))
 	}
+
 	if r.Loss != nil {
-		var most []string
+		var largest []string
 		for _, g := range r.Loss.Groups {
-			most = append(most, thousands(g.Most)+" if "+g.Kind)
+			largest = append(largest, thousands(g.Most)+" if "+g.Kind)
 		}
-		notes = append(notes, fmt.Sprintf("the killed node %s; the most units that a caller lost: %s", r.Loss.held(), strings.Join(most, ", ")))
+		notes = append(notes, fmt.Sprintf("the killed node %s; the most units that a caller lost: %s",
+			r.Loss.held(), strings.Join(largest, ", ")))
 	}
+
 	if r.Lateness != nil && r.Lateness.P99 > r.Latency.P99/10 {
 		notes = append(notes, fmt.Sprintf("the load generator was late by %s ms at p99", digits(r.Lateness.P99)))
 	}
+
 	for _, c := range []struct {
 		n    uint64
 		what string
-	}{{r.Counts.Undecided, "not decided in time (50300)"}, {r.Counts.Failed, "failed with an error"}, {r.Counts.Unknown, "without a response"}, {r.Counts.Unsent, "not sent in time: all connections were busy"}} {
+	}{
+		{r.Counts.Undecided, "not decided in time (50300)"},
+		{r.Counts.Failed, "failed with an error"},
+		{r.Counts.Unknown, "without a response"},
+		{r.Counts.Unsent, "not sent in time: all connections were busy"},
+	} {
 		if c.n > 0 {
 			notes = append(notes, plural(c.n, "request")+" "+c.what)
 		}
@@ -146,8 +173,8 @@ func (l *Loss) held() string {
 // footnotes numbers the results' notes, merging duplicates.
 type footnotes struct{ texts []string }
 
-// of returns r's footnote references, preceded by FAILED if r failed.
-func (f *footnotes) of(r *Result) string {
+// references returns r's footnote references, preceded by FAILED if r failed.
+func (f *footnotes) references(r *Result) string {
 	var numbers []string
 	for _, text := range r.notes() {
 		at := slices.Index(f.texts, text)
@@ -157,6 +184,7 @@ func (f *footnotes) of(r *Result) string {
 		}
 		numbers = append(numbers, fmt.Sprint(at+1))
 	}
+
 	var words []string
 	if len(r.Failed) > 0 {
 		words = append(words, "FAILED")
@@ -236,7 +264,7 @@ func percent(share float64) string {
 		return "<0.1 %"
 	case p >= 99.95 && p < 100: // don't round up to 100
 		return ">99.9 %"
-	case p < 10 || p > 90 && p < 100:
+	case p < 10 || (p > 90 && p < 100):
 		return fmt.Sprintf("%.1f %%", p)
 	default:
 		return fmt.Sprintf("%.0f %%", p)
@@ -291,6 +319,7 @@ func (e *Exactness) String() string {
 	if e == nil {
 		return nothing
 	}
+
 	var wrong []string
 	for _, n := range []struct {
 		what  string
@@ -300,6 +329,7 @@ func (e *Exactness) String() string {
 			wrong = append(wrong, n.what+" "+thousands(n.units))
 		}
 	}
+
 	switch {
 	case len(wrong) > 0:
 		return strings.Join(wrong, ", ")

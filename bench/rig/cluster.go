@@ -48,21 +48,23 @@ type Cluster struct {
 	Nodes []*Node
 
 	mu sync.Mutex
-	// The lives field holds every process ever started, and the past field holds the final metrics of killed
+	// The processes field holds every process ever started, and the past field holds the final metrics of killed
 	// nodes.
-	lives []*process.Process
-	past  Figures
+	processes []*process.Process
+	past      Figures
 }
 
 // Open starts a cluster and waits until every node is ready and sees the other nodes and a leader. On error, no
 // node is left running.
 func Open(ctx context.Context, cfg Config) (*Cluster, error) {
 	if cfg.Nodes < 1 || cfg.Nonvoters < 0 || cfg.Nonvoters >= cfg.Nodes {
-		return nil, fmt.Errorf("a cluster of %d nodes, %d of them nonvoters: must have at least one voter", cfg.Nodes, cfg.Nonvoters)
+		return nil, fmt.Errorf("a cluster of %d nodes, %d of them nonvoters: must have at least one voter",
+			cfg.Nodes, cfg.Nonvoters)
 	}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, err
 	}
+
 	c := &Cluster{cfg: cfg, http: newHTTP()}
 	if err := c.start(ctx); err != nil {
 		c.Close()
@@ -80,6 +82,7 @@ func (c *Cluster) start(ctx context.Context) error {
 		}
 		c.Nodes = append(c.Nodes, n)
 	}
+
 	for _, group := range [][]*Node{c.Nodes[:1], c.Nodes[1:]} {
 		for _, n := range group {
 			if err := c.Start(n); err != nil {
@@ -92,13 +95,16 @@ func (c *Cluster) start(ctx context.Context) error {
 			}
 		}
 	}
+
 	return c.AwaitFormed(ctx)
 }
 
 // AwaitFormed waits until every node sees the other nodes and a leader. All nodes must be running.
 func (c *Cluster) AwaitFormed(ctx context.Context) error {
 	for _, n := range c.Nodes {
-		err := n.process().Await(ctx, startTimeout, n.ID+" sees all nodes and a leader", func(ctx context.Context) error { return c.formed(ctx, n) })
+		err := n.process().Await(ctx, startTimeout, n.ID+" sees all nodes and a leader", func(ctx context.Context) error {
+			return c.formed(ctx, n)
+		})
 		if err != nil {
 			return err
 		}
@@ -126,7 +132,7 @@ func (c *Cluster) Start(n *Node) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.lives = append(c.lives, p)
+	c.processes = append(c.processes, p)
 	n.live.Store(p)
 	return nil
 }
@@ -147,6 +153,7 @@ func (c *Cluster) Kill(ctx context.Context, n *Node) (Death, error) {
 	if err != nil {
 		return Death{}, err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.past.add(last)
@@ -194,7 +201,7 @@ func (c *Cluster) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var wg sync.WaitGroup
-	for _, p := range c.lives {
+	for _, p := range c.processes {
 		wg.Go(p.Kill)
 	}
 	wg.Wait()
@@ -217,10 +224,12 @@ func (c *Cluster) newNode(i int) (*Node, error) {
 	n.log = filepath.Join(c.cfg.Dir, n.ID+".log")
 	for _, addr := range []*string{&n.listen, &n.admin, &n.peers} {
 		var err error
-		if *addr, err = process.FreeAddress(); err != nil {
+		*addr, err = process.FreeAddress()
+		if err != nil {
 			return nil, fmt.Errorf("an address for %s: %w", n.ID, err)
 		}
 	}
+
 	n.args = []string{"node", "--id", n.ID, "--data-dir", filepath.Join(c.cfg.Dir, n.ID),
 		"--listen", n.listen, "--admin", n.admin, "--cluster", n.peers, "--log-level", "warn",
 		"--disk-timeout", "1m"} // the nodes share one disk, so failover would not help
@@ -242,6 +251,7 @@ func (c *Cluster) formed(ctx context.Context, n *Node) error {
 	if err != nil {
 		return err
 	}
+
 	for _, want := range c.Nodes {
 		ok := slices.ContainsFunc(s.Members, func(m api.MemberStatus) bool {
 			return m.ID == want.ID && m.Voter == want.Voter && m.Reachable
@@ -277,6 +287,7 @@ func (n *Node) process() *process.Process { return n.live.Load() }
 func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
+
 	responses := make(chan api.ClusterStatus, len(c.Nodes))
 	for _, n := range c.Nodes {
 		go func() { // bounded by the timeout and awaited below
@@ -284,6 +295,7 @@ func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
 			responses <- s
 		}()
 	}
+
 	var best api.ClusterStatus
 	for range c.Nodes {
 		if s := <-responses; s.Leader != "" && s.Term >= best.Term {
@@ -293,6 +305,7 @@ func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
 	if ctx.Err() != nil && best.Leader == "" {
 		return nil, ctx.Err()
 	}
+
 	for _, n := range c.Nodes {
 		if n.ID == best.Leader {
 			return n, nil
@@ -310,13 +323,17 @@ const (
 	adminTimeout = 40 * time.Second
 	// leaderTimeout is the timeout for a cluster status request, which makes the node query the other nodes
 	// too.
-	leaderTimeout     = 2500 * time.Millisecond
-	mostResponseBytes = 64 << 20
+	leaderTimeout    = 2500 * time.Millisecond
+	maxResponseBytes = 64 << 20
 )
 
 // newHTTP returns the client for all requests other than the load.
 func newHTTP() *http.Client {
-	return &http.Client{Timeout: adminTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: importers}, CheckRedirect: api.NoRedirect}
+	return &http.Client{
+		Timeout:       adminTimeout,
+		Transport:     &http.Transport{MaxIdleConnsPerHost: importers},
+		CheckRedirect: api.NoRedirect,
+	}
 }
 
 // api returns an admin API client for n.
@@ -358,9 +375,9 @@ func Revision(version, commit string) string {
 
 // Limits for the backend.
 const (
-	// MostPayload is the largest body that the backend echoes, in bytes. It matches the gateway's default
+	// MaxPayload is the largest body that the backend echoes, in bytes. It matches the gateway's default
 	// limit.
-	MostPayload = 10 << 20
+	MaxPayload = 10 << 20
 	// originTimeout is how long Close waits for connections to drain.
 	originTimeout = time.Minute
 )
@@ -384,10 +401,11 @@ func OpenOrigin() (*Origin, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the backend: %w", err)
 	}
+
 	o := &Origin{
 		server: &fasthttp.Server{
 			NoDefaultServerHeader: true,
-			MaxRequestBodySize:    MostPayload,
+			MaxRequestBodySize:    MaxPayload,
 			CloseOnShutdown:       true,
 		},
 		addr:   ln.Addr().String(),
@@ -405,13 +423,15 @@ func (o *Origin) respond(ctx *fasthttp.RequestCtx) {
 		ctx.SetBody(body)
 		return
 	}
+
 	if n, ok := bytes.CutPrefix(ctx.Path(), []byte("/bytes/")); ok {
-		if size, err := strconv.Atoi(string(n)); err == nil && size >= 0 && size <= MostPayload {
+		if size, err := strconv.Atoi(string(n)); err == nil && size >= 0 && size <= MaxPayload {
 			ctx.SetContentType("application/octet-stream")
 			ctx.SetBody(make([]byte, size))
 			return
 		}
 	}
+
 	ctx.SetContentType("application/json")
 	ctx.SetBody(originResponse)
 }

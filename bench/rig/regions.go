@@ -51,13 +51,16 @@ func (r *Regions) start(ctx context.Context, cfg RegionsConfig) error {
 	if err := os.WriteFile(key, []byte(rand.Text()+rand.Text()+"\n"), 0o600); err != nil {
 		return err
 	}
+
 	ports := make([]string, len(cfg.Names))
 	for i, name := range cfg.Names {
 		var err error
-		if ports[i], err = process.FreeAddress(); err != nil {
+		ports[i], err = process.FreeAddress()
+		if err != nil {
 			return fmt.Errorf("a port for the links of %s: %w", name, err)
 		}
 	}
+
 	for i, name := range cfg.Names {
 		args := []string{"--region", name, "--link-listen", ports[i], "--link-key-file", key}
 		for j, other := range cfg.Names {
@@ -71,6 +74,7 @@ func (r *Regions) start(ctx context.Context, cfg RegionsConfig) error {
 			r.relays = append(r.relays, relay)
 			args = append(args, "--link", other+"=https://"+relay.Addr())
 		}
+
 		c, err := Open(ctx, Config{Binary: cfg.Binary, Dir: filepath.Join(cfg.Dir, name), Nodes: 1, Args: args})
 		if err != nil {
 			return fmt.Errorf("region %s: %w", name, err)
@@ -81,9 +85,9 @@ func (r *Regions) start(ctx context.Context, cfg RegionsConfig) error {
 }
 
 // Deploy deploys the APIs in every region.
-func (r *Regions) Deploy(ctx context.Context, domains ...Domain) error {
+func (r *Regions) Deploy(ctx context.Context, apis ...API) error {
 	for _, c := range r.Clusters {
-		if err := c.Deploy(ctx, domains...); err != nil {
+		if err := c.Deploy(ctx, apis...); err != nil {
 			return err
 		}
 	}
@@ -101,17 +105,18 @@ func (r *Regions) Close() {
 }
 
 // AwaitShares waits until every region has its share of all the API's limits.
-func (r *Regions) AwaitShares(ctx context.Context, domain string) error {
+func (r *Regions) AwaitShares(ctx context.Context, apiName string) error {
 	for _, c := range r.Clusters {
 		n := c.Nodes[0]
-		err := n.process().Await(ctx, startTimeout, n.ID+" has a share of "+domain, func(ctx context.Context) error {
+		err := n.process().Await(ctx, startTimeout, n.ID+" has a share of "+apiName, func(ctx context.Context) error {
 			var known api.Regions
 			if err := c.api(n).Call(ctx, http.MethodGet, api.RegionsPath, nil, &known); err != nil {
 				return err
 			}
+
 			found := false
 			for _, s := range known.Conditions {
-				if s.Domain != domain {
+				if s.Domain != apiName {
 					continue
 				}
 				found = true
@@ -146,7 +151,7 @@ type Relay struct {
 // Buffer limits for each direction of a connection. The sender blocks when the buffer is full.
 const (
 	relayChunkBytes = 32 << 10
-	relayMostChunks = 1024
+	relayMaxChunks  = 1024
 )
 
 // OpenRelay listens on a free loopback port, and adds the given delay to the traffic in each direction.
@@ -181,39 +186,43 @@ func (r *Relay) serve() {
 		if err != nil {
 			return
 		}
-		r.wg.Go(func() { r.pass(near) })
+		r.wg.Go(func() { r.proxy(near) })
 	}
 }
 
-// pass proxies a connection until both directions are closed.
-func (r *Relay) pass(near net.Conn) {
-	defer r.forget(near)
-	if !r.keep(near) {
+// proxy proxies a connection until both directions are closed.
+func (r *Relay) proxy(near net.Conn) {
+	defer r.release(near)
+	registered := r.register(near)
+	if !registered {
 		return
 	}
+
 	far, err := net.Dial("tcp", r.to)
 	if err != nil {
 		return
 	}
-	defer r.forget(far)
-	if !r.keep(far) {
+	defer r.release(far)
+	registered = r.register(far)
+	if !registered {
 		return
 	}
+
 	var wg sync.WaitGroup
-	wg.Go(func() { r.carry(far, near) })
-	wg.Go(func() { r.carry(near, far) })
+	wg.Go(func() { r.copyDelayed(far, near) })
+	wg.Go(func() { r.copyDelayed(near, far) })
 	wg.Wait()
 }
 
-// keep registers a connection for Close. It returns false if the relay is already closed.
-func (r *Relay) keep(c net.Conn) bool {
+// register registers a connection for Close. It returns false if the relay is already closed.
+func (r *Relay) register(c net.Conn) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.open[c] = struct{}{}
 	return !r.closed
 }
 
-func (r *Relay) forget(c net.Conn) {
+func (r *Relay) release(c net.Conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.open, c)
@@ -226,9 +235,9 @@ type chunk struct {
 	due   time.Time
 }
 
-// carry copies one direction, delaying EOF like any other data.
-func (r *Relay) carry(to, from net.Conn) {
-	chunks := make(chan chunk, relayMostChunks)
+// copyDelayed copies one direction, delaying EOF like any other data.
+func (r *Relay) copyDelayed(to, from net.Conn) {
+	chunks := make(chan chunk, relayMaxChunks)
 	r.wg.Go(func() {
 		defer close(chunks)
 		for {
@@ -244,6 +253,7 @@ func (r *Relay) carry(to, from net.Conn) {
 			}
 		}
 	})
+
 	for p := range chunks {
 		time.Sleep(time.Until(p.due))
 		if len(p.bytes) == 0 {

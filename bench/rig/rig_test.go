@@ -16,8 +16,8 @@ import (
 )
 
 // limited returns an API with one endpoint and its own quota.
-func limited(key, origin string, limit int) Domain {
-	return Domain{key, fmt.Appendf(nil, `{"swagger":"2.0","info":{"title":%q},"basePath":"/%s","schemes":["http"],"paths":{"/x":{"get":{}}},
+func limited(key, origin string, limit int) API {
+	return API{key, fmt.Appendf(nil, `{"swagger":"2.0","info":{"title":%q},"basePath":"/%s","schemes":["http"],"paths":{"/x":{"get":{}}},
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":%d,"resetTimeSeconds":3600}]}}}}`,
 		key, key, origin, limit)}
 }
@@ -78,7 +78,7 @@ func TestCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var domains []Domain
+	var domains []API
 	for i := range 12 {
 		domains = append(domains, limited(fmt.Sprintf("d%d", i), origin.URL(), 1000))
 	}

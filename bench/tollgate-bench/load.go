@@ -22,7 +22,7 @@ const (
 
 // loadFlags are the flags of `tollgate-bench load`.
 type loadFlags struct {
-	own            bench.Own
+	cfg            bench.Standalone
 	headers        []string
 	body, bodyFile string
 	bodySize       int
@@ -45,29 +45,35 @@ func (a *app) loadCommand() *cobra.Command {
 			"  tollgate-bench load --hmac --secret-key-file key --limit 1000 --window 1h http://127.0.0.1:8001/shop/items/1",
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := a.ownLoad(&f, args); err != nil {
+			if err := a.configureLoad(&f, args); err != nil {
 				return err
 			}
+
 			v := readVersion()
-			f.own.Commit, f.own.Command = rig.Revision(v.Version, v.Commit), commandLine(cmd)
-			f.own.Progress, f.own.Terminal = a.Stderr, cli.IsTerminal(a.Stderr)
-			run, err := f.own.Run(cmd.Context())
+			f.cfg.Commit = rig.Revision(v.Version, v.Commit)
+			f.cfg.Command = commandLine(cmd)
+			f.cfg.Progress = a.Stderr
+			f.cfg.Terminal = cli.IsTerminal(a.Stderr)
+			run, err := f.cfg.Run(cmd.Context())
 			if err != nil {
 				return interrupted(cmd.Context(), err)
 			}
+
 			if err := a.printRun(run, f.json); err != nil {
 				return err
 			}
 			return failure(run)
 		},
 	}
+
 	flags := cmd.Flags()
-	flags.Float64Var(&f.own.Rate, "rate", 0, "requests per second for an open loop; 0 runs a closed loop")
-	flags.IntVar(&f.own.Connections, "connections", bench.DefaultConnections, "number of connections, each with at most one request in flight")
-	flags.DurationVar(&f.own.Duration, "duration", defaultLoadDuration, "how long to measure")
-	flags.DurationVar(&f.own.Warmup, "warmup", bench.DefaultWarmup, "how long to send load before measuring")
-	flags.DurationVar(&f.own.Timeout, "timeout", defaultLoadTimeout, "how long to wait for a response")
-	flags.StringVar(&f.own.Method, "method", "GET", "HTTP method")
+	flags.Float64Var(&f.cfg.Rate, "rate", 0, "requests per second for an open loop; 0 runs a closed loop")
+	flags.IntVar(&f.cfg.Connections, "connections", bench.DefaultConnections,
+		"number of connections, each with at most one request in flight")
+	flags.DurationVar(&f.cfg.Duration, "duration", defaultLoadDuration, "how long to measure")
+	flags.DurationVar(&f.cfg.Warmup, "warmup", bench.DefaultWarmup, "how long to send load before measuring")
+	flags.DurationVar(&f.cfg.Timeout, "timeout", defaultLoadTimeout, "how long to wait for a response")
+	flags.StringVar(&f.cfg.Method, "method", "GET", "HTTP method")
 	flags.StringArrayVarP(&f.headers, "header", "H", nil, "extra request header, as `'NAME: VALUE'`; can be repeated")
 	flags.StringVar(&f.body, "body", "", "`TEXT` to send as the body")
 	flags.StringVar(&f.bodyFile, "body-file", "", "`FILE` to send as the body")
@@ -75,68 +81,76 @@ func (a *app) loadCommand() *cobra.Command {
 	flags.BoolVar(&f.hmac, "hmac", false, "sign requests with the API's HMAC secret key")
 	flags.BoolVar(&f.jwt, "jwt", false, "send a JWT signed with the API's secret key")
 	f.secret.Add(cmd)
-	flags.StringVar(&f.own.Issuer, "issuer", "", "the token's iss claim, if the API requires an issuer")
-	flags.Uint64Var(&f.own.Limit, "limit", 0, "check the responses against a quota of this many `REQUESTS`")
-	flags.DurationVar(&f.own.Window, "window", 0, "length of the quota's window")
+	flags.StringVar(&f.cfg.Issuer, "issuer", "", "the token's iss claim, if the API requires an issuer")
+	flags.Uint64Var(&f.cfg.Limit, "limit", 0, "check the responses against a quota of this many `REQUESTS`")
+	flags.DurationVar(&f.cfg.Window, "window", 0, "length of the quota's window")
 	flags.BoolVar(&f.json, "json", false, "print JSON")
 	return cmd
 }
 
-// ownLoad fills in f.own from the flags and arguments, and validates it before any request is sent.
-func (a *app) ownLoad(f *loadFlags, args []string) (err error) {
-	f.own.Nodes = nil
+// configureLoad fills in f.cfg from the flags and arguments, and validates it before any request is sent.
+func (a *app) configureLoad(f *loadFlags, args []string) (err error) {
+	f.cfg.Nodes = nil
 	for _, arg := range args {
-		node, err := ownNode(f.own.Method, arg)
+		node, err := parseNode(f.cfg.Method, arg)
 		if err != nil {
 			return err
 		}
-		f.own.Nodes = append(f.own.Nodes, node)
+		f.cfg.Nodes = append(f.cfg.Nodes, node)
 	}
-	if f.own.Header, err = readHeaders(f.headers); err != nil {
+
+	f.cfg.Header, err = readHeaders(f.headers)
+	if err != nil {
 		return err
 	}
-	if f.own.Body, err = f.readBody(); err != nil {
+	f.cfg.Body, err = f.readBody()
+	if err != nil {
 		return err
 	}
+
 	switch {
 	case f.hmac && f.jwt:
 		return cli.Usagef("--hmac and --jwt: use only one of them")
 	case f.hmac:
-		f.own.Auth = bench.HMAC
+		f.cfg.Auth = bench.HMAC
 	case f.jwt:
-		f.own.Auth = bench.JWT
+		f.cfg.Auth = bench.JWT
 	case f.secret.Key != "" || f.secret.File != "":
 		return cli.Usagef("a secret key requires --hmac or --jwt")
 	}
-	if f.own.Auth != bench.Plain {
-		if f.own.Secret, err = a.SecretKey(&f.secret); err != nil {
+	if f.cfg.Auth != bench.Plain {
+		f.cfg.Secret, err = a.SecretKey(&f.secret)
+		if err != nil {
 			return err
 		}
 	}
-	if err := f.own.Validate(); err != nil {
+
+	if err := f.cfg.Validate(); err != nil {
 		return &cli.UsageError{Err: err}
 	}
 	return nil
 }
 
-// ownNode parses one URL.
-func ownNode(method, address string) (bench.OwnNode, error) {
+// parseNode parses one URL.
+func parseNode(method, address string) (bench.StandaloneNode, error) {
 	target, whole, err := cli.SplitAddress(address)
 	if err != nil {
-		return bench.OwnNode{}, err
+		return bench.StandaloneNode{}, err
 	}
 	u, err := url.Parse(address)
 	if err != nil || !whole || u.Scheme != "http" {
-		return bench.OwnNode{}, cli.Usagef("%q must be an http URL with a host, such as http://127.0.0.1:8001/shop/items", address)
+		return bench.StandaloneNode{}, cli.Usagef("%q must be an http URL with a host, "+
+			"such as http://127.0.0.1:8001/shop/items", address)
 	}
 	if err := cli.CheckCall(method, target); err != nil {
-		return bench.OwnNode{}, err
+		return bench.StandaloneNode{}, err
 	}
+
 	port := u.Port()
 	if port == "" {
 		port = "80"
 	}
-	return bench.OwnNode{Address: net.JoinHostPort(u.Hostname(), port), URI: target}, nil
+	return bench.StandaloneNode{Address: net.JoinHostPort(u.Hostname(), port), URI: target}, nil
 }
 
 // readHeaders parses headers of the form NAME: VALUE.
@@ -154,16 +168,17 @@ func readHeaders(list []string) (fields [][2]string, err error) {
 // readBody returns the body given by --body, --body-file or --body-size.
 func (f *loadFlags) readBody() ([]byte, error) {
 	given := 0
-	for _, is := range []bool{f.body != "", f.bodyFile != "", f.bodySize != 0} {
-		if is {
+	for _, isSet := range []bool{f.body != "", f.bodyFile != "", f.bodySize != 0} {
+		if isSet {
 			given++
 		}
 	}
+
 	switch {
 	case given > 1:
 		return nil, cli.Usagef("--body, --body-file and --body-size: use only one of them")
-	case f.bodySize < 0 || f.bodySize > bench.MostBody:
-		return nil, cli.Usagef("--body-size %d: must be 0 to %d", f.bodySize, bench.MostBody)
+	case f.bodySize < 0 || f.bodySize > bench.MaxBody:
+		return nil, cli.Usagef("--body-size %d: must be 0 to %d", f.bodySize, bench.MaxBody)
 	case f.bodySize > 0:
 		return bench.Payload(f.bodySize), nil
 	case f.bodyFile != "":

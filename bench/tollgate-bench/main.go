@@ -77,7 +77,8 @@ func (a *app) runCommand() *cobra.Command {
 			"quotas stay exact. A wrong count fails the run. Peers such as nginx and Envoy's ratelimit\n" +
 			"are measured in the same run, if they are installed (`make bench-peers`). Without SCENARIO, all scenarios\n" +
 			"run, which takes about sixteen minutes on two cores. Use --list to see them.\n\n" +
-			"The result is printed, and saved as report.json, table.txt and plots in a directory named after the date and commit.\n" +
+			"The result is printed, and saved as report.json, table.txt and plots in a directory named after the date " +
+			"and commit.\n" +
 			"Use `tollgate-bench compare` to compare two results, and `tollgate-bench load` to test your own gateway.",
 		Example: "  tollgate-bench run\n  tollgate-bench run quota-end failover --slices 10",
 		Args:    cobra.ArbitraryArgs,
@@ -86,20 +87,27 @@ func (a *app) runCommand() *cobra.Command {
 			return a.runBench(cmd, &f)
 		},
 	}
+
 	flags := cmd.Flags()
 	flags.BoolVar(&f.list, "list", false, "list the scenarios and exit")
 	flags.BoolVar(&f.cfg.Short, "short", false, "without SCENARIO, run only the scenarios that the published figures need")
 	flags.StringVar(&f.out, "out", defaultResults, "`DIR` in which to create the result's directory")
-	flags.StringVar(&f.merge, "merge", "", "if the run passes, merge it into the earlier result in `DIR` instead of saving it in --out")
+	flags.StringVar(&f.merge, "merge", "",
+		"if the run passes, merge it into the earlier result in `DIR` instead of saving it in --out")
 	flags.StringVar(&f.peers, "peers", peersAuto, "whether to measure the peers that are installed, `auto|none`")
-	flags.IntVar(&f.cfg.Connections, "connections", 0, "number of connections, unless the scenario varies it (default: set by the scenario)")
-	flags.Float64Var(&f.cfg.Rate, "rate", 0, "requests per second for open loops, unless the scenario varies it (default: set by the scenario)")
+	flags.IntVar(&f.cfg.Connections, "connections", 0,
+		"number of connections, unless the scenario varies it (default: set by the scenario)")
+	flags.Float64Var(&f.cfg.Rate, "rate", 0,
+		"requests per second for open loops, unless the scenario varies it (default: set by the scenario)")
 	flags.IntVar(&f.cfg.Slices, "slices", bench.DefaultSlices, "number of time slices to measure")
-	flags.IntVar(&f.cfg.Rounds, "rounds", bench.DefaultRounds, "number of rounds to spread the slices over, where results take turns")
+	flags.IntVar(&f.cfg.Rounds, "rounds", bench.DefaultRounds,
+		"number of rounds to spread the slices over, where results take turns")
 	flags.DurationVar(&f.cfg.Slice, "slice", bench.DefaultSlice, "length of each slice")
 	flags.DurationVar(&f.cfg.Warmup, "warmup", bench.DefaultWarmup, "how long to send load before measuring")
-	flags.StringVar(&f.cfg.Binary, "binary", "", "tollgate binary to measure, as a `FILE` (default: next to this program, or in PATH)")
-	flags.StringVar(&f.cfg.Dir, "dir", "", "`DIR` for the nodes' data during the run (default: the system's temporary directory)")
+	flags.StringVar(&f.cfg.Binary, "binary", "",
+		"tollgate binary to measure, as a `FILE` (default: next to this program, or in PATH)")
+	flags.StringVar(&f.cfg.Dir, "dir", "",
+		"`DIR` for the nodes' data during the run (default: the system's temporary directory)")
 	flags.StringVar(&f.page, "page", "", "also write the result to this Markdown `FILE`")
 	flags.BoolVar(&f.json, "json", false, "print JSON")
 	return cmd
@@ -116,39 +124,50 @@ func (a *app) runBench(cmd *cobra.Command, f *runFlags) error {
 	if f.list {
 		return a.listScenarios(f)
 	}
+
 	stored, err := mergeTarget(f.merge)
 	if err != nil {
 		return err
 	}
 	if f.cfg.Binary == "" {
-		if f.cfg.Binary, err = findTollgate(); err != nil {
+		f.cfg.Binary, err = findTollgate()
+		if err != nil {
 			return err
 		}
 	}
+
 	f.cfg.Peers = f.peers == peersAuto
 	f.cfg.Command = commandLine(cmd)
-	f.cfg.Progress, f.cfg.Terminal = a.Stderr, cli.IsTerminal(a.Stderr)
+	f.cfg.Progress = a.Stderr
+	f.cfg.Terminal = cli.IsTerminal(a.Stderr)
 	if err := os.MkdirAll(f.out, 0o755); err != nil { // fail before the run rather than after it
 		return err
 	}
+
 	run, err := bench.Run(cmd.Context(), f.cfg)
 	if err != nil {
 		return interrupted(cmd.Context(), err)
 	}
-	saved, dir, page := run, filepath.Join(f.out, report.DirectoryName(run.Began, run.Commit)), f.page
+
+	saved := run
+	dir := filepath.Join(f.out, report.DirectoryName(run.Began, run.Commit))
+	page := f.page
 	switch {
 	case stored == nil:
 	case failure(run) != nil:
 		page = "" // it still shows the stored run
 	default:
 		bench.Merge(stored, run)
-		saved, dir = stored, f.merge
+		saved = stored
+		dir = f.merge
 	}
-	kept, printed := keep(saved, dir, page), a.printRun(run, f.json)
-	if kept == nil {
+
+	saveErr := saveRun(saved, dir, page)
+	printErr := a.printRun(run, f.json)
+	if saveErr == nil {
 		fmt.Fprintf(a.Stderr, "saved in %s\n", dir)
 	}
-	return errors.Join(failure(run), kept, printed)
+	return errors.Join(failure(run), saveErr, printErr)
 }
 
 // mergeTarget loads the run that --merge names, or returns nil if dir is empty.
@@ -161,7 +180,8 @@ func mergeTarget(dir string) (*report.Run, error) {
 		return nil, cli.Usagef("--merge %s: must be the directory of an earlier result: %v", dir, err)
 	}
 	if here := report.ThisMachine(); stored.Machine.CPU != here.CPU || stored.Machine.Cores != here.Cores {
-		return nil, cli.Usagef("--merge %s: it was measured on another kind of machine (%s), so run all scenarios again", dir, stored.Machine)
+		return nil, cli.Usagef("--merge %s: it was measured on another kind of machine (%s), so run all scenarios again",
+			dir, stored.Machine)
 	}
 	return stored, nil
 }
@@ -181,13 +201,14 @@ func findTollgate() (string, error) {
 	return found, nil
 }
 
-// keep saves a run with its table and plots in dir. If page is not empty, it also writes a Markdown page to
+// saveRun saves a run with its table and plots in dir. If page is not empty, it also writes a Markdown page to
 // that path.
-func keep(run *report.Run, dir, page string) error {
+func saveRun(run *report.Run, dir, page string) error {
 	// Save the JSON first, since everything else can be regenerated from it.
 	if err := run.Save(dir); err != nil {
 		return err
 	}
+
 	var text bytes.Buffer
 	if err := run.WriteTable(&text); err != nil {
 		return err
@@ -195,6 +216,7 @@ func keep(run *report.Run, dir, page string) error {
 	if err := os.WriteFile(filepath.Join(dir, tableFile), text.Bytes(), 0o644); err != nil {
 		return err
 	}
+
 	plots, err := run.Plots(dir)
 	if err != nil || page == "" {
 		return err
@@ -232,6 +254,7 @@ func (a *app) listScenarios(f *runFlags) error {
 	if f.json {
 		return a.PrintJSON(list)
 	}
+
 	var out bytes.Buffer
 	rows := make([][]string, len(list))
 	for i, s := range list {
@@ -263,6 +286,7 @@ func commandLine(cmd *cobra.Command) string {
 		}
 		words = append(words, "--"+f.Name+"="+shellWord(value))
 	})
+
 	for _, arg := range cmd.Flags().Args() {
 		words = append(words, shellWord(arg))
 	}
@@ -271,10 +295,11 @@ func commandLine(cmd *cobra.Command) string {
 
 // shellWord quotes s for a shell if necessary.
 func shellWord(s string) string {
-	plain := s != "" && strings.IndexFunc(s, func(r rune) bool {
-		return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_./:,=*@%+", r)
-	}) < 0
-	if plain {
+	needsQuotes := func(r rune) bool {
+		safe := unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("-_./:,=*@%+", r)
+		return r > unicode.MaxASCII || !safe
+	}
+	if s != "" && !strings.ContainsFunc(s, needsQuotes) {
 		return s
 	}
 	return cli.ShellQuote(s)

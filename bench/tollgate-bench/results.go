@@ -28,6 +28,7 @@ func (a *app) compareCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			var out bytes.Buffer
 			if err := report.Compare(before, after).Write(&out); err != nil {
 				return err
@@ -54,6 +55,7 @@ func (a *app) pageCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			if file != "" {
 				return writePage(run, plots, file)
 			}
@@ -64,6 +66,7 @@ func (a *app) pageCommand() *cobra.Command {
 			return a.Print(page)
 		},
 	}
+
 	cmd.Flags().StringVarP(&file, "output", "o", "", "`FILE` to write the page to instead of standard output")
 	return cmd
 }
@@ -77,6 +80,7 @@ func plotsBeside(path string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var plots []string
 	for _, e := range entries {
 		if ext := filepath.Ext(e.Name()); ext == ".png" || ext == ".svg" {
@@ -105,6 +109,7 @@ func pageOf(run *report.Run, plots []string, dir string) ([]byte, error) {
 		}
 		links[i] = filepath.ToSlash(link)
 	}
+
 	var page bytes.Buffer
 	if err := run.WritePage(&page, links, bench.Summaries()); err != nil {
 		return nil, err

@@ -54,9 +54,9 @@ func openGateway(t *testing.T, admit int64, check func(*fasthttp.Request) bool) 
 }
 
 // own returns a short load against a gateway.
-func own(g *gateway) Own {
-	return Own{
-		Nodes: []OwnNode{{g.addr, "/shop/x?page=2"}, {g.addr, "/shop/y"}}, Method: "GET", Connections: 4,
+func own(g *gateway) Standalone {
+	return Standalone{
+		Nodes: []StandaloneNode{{g.addr, "/shop/x?page=2"}, {g.addr, "/shop/y"}}, Method: "GET", Connections: 4,
 		Duration: 100 * time.Millisecond, Timeout: 10 * time.Second, Limit: 20, Window: time.Hour, Progress: io.Discard,
 	}
 }
@@ -69,7 +69,7 @@ func TestOwnLoad(t *testing.T) {
 		0:  "load: rejected early: 20 of 20 units were left over in windows that rejected requests",
 	} {
 		var g *gateway
-		var o Own
+		var o Standalone
 		var run *report.Run
 		for duration := 100 * time.Millisecond; ; duration *= 4 { // a busy machine needs longer for as many requests
 			g = openGateway(t, admit, nil)
@@ -133,7 +133,7 @@ func TestOwnRequests(t *testing.T) {
 }
 
 func TestOwnValidate(t *testing.T) {
-	o := Own{Connections: 0, Rate: -1, Warmup: -1, Window: time.Second, Body: make([]byte, MostBody+1)}
+	o := Standalone{Connections: 0, Rate: -1, Warmup: -1, Window: time.Second, Body: make([]byte, MaxBody+1)}
 	err := o.Validate()
 	for _, want := range []string{
 		"missing URL: name at least one URL to send requests to",
@@ -149,7 +149,7 @@ func TestOwnValidate(t *testing.T) {
 			t.Errorf("%v\ndoes not say: %s", err, want)
 		}
 	}
-	o = Own{Nodes: make([]OwnNode, 3), Connections: 2, Duration: time.Second, Timeout: time.Second, Limit: 5}
+	o = Standalone{Nodes: make([]StandaloneNode, 3), Connections: 2, Duration: time.Second, Timeout: time.Second, Limit: 5}
 	want := "--connections 2: must be 3 to 10000, with at least one per URL\n--window 0s: must be the length of the window that --limit applies to, at least 1s"
 	if err := o.Validate(); err == nil || err.Error() != want {
 		t.Errorf("got %v", err)
