@@ -36,11 +36,11 @@ var bulkBucketMutations = map[string]seededMutation{
 	"the leader leases what is set aside": {4, sourceChange{
 		quotaBucket, "mayGrant = c.recallBucket(s)", ""}},
 	"the leader leases what a lost lease may have taken": {196, sourceChange{
-		quotaBucket, "\t\tc.takeFromBucket(s, 0)\n", ""}},
+		quotaBucket, "\t\tc.chargeLostBulk(s)\n", ""}},
 	"a node ignores a recall": {2, sourceChange{
-		quotaBulkBucket, " && w.bulkRecalled == 0 && ", " && "}},
+		quotaBulkBucket, "recalled := w.bulkRecalled != 0", "recalled := false"}},
 	"a node ignores the leader's lease": {8, sourceChange{
-		quotaBulkBucket, " && len(w.leases) == 0 && ", " && "}},
+		quotaBulkBucket, "heldByLeader := len(w.leases) > 0", "heldByLeader := false"}},
 	"a node ignores what the bucket has": {0, sourceChange{
 		quotaBulkBucket, " && left >= aside", " && (left >= aside || true)"}},
 	"a report takes nothing": {0, sourceChange{
@@ -48,7 +48,7 @@ var bulkBucketMutations = map[string]seededMutation{
 	"a report is dated too early": {0, sourceChange{
 		"bulk.go", "now -= int64(s.open) * refill", "now -= int64(s.open+1) * refill"}},
 	"a report is dated before the bucket was full": {0, sourceChange{
-		quotaBulkBucket, "since = max(since, int64(c.window.used))", ""}},
+		quotaBulkBucket, "since = max(since, c.window.fullAt())", ""}},
 	"a lost lease takes nothing": {5, sourceChange{
 		quotaBulkBucket, "units += l.units", ""}},
 	"a lost lease costs every decision": {1, sourceChange{

@@ -40,5 +40,5 @@ var alertMutations = map[string]seededMutation{
 	"spending is blamed for reservations": {0, sourceChange{
 		quotaAlert, "fitsOnceSettled := needed <= w.max()", "fitsOnceSettled := false"}},
 	"spending is blamed for a request that never fits": {0, sourceChange{
-		quotaAlert, "needed-min(needed, settled) <= w.globalMax()", "true"}},
+		quotaAlert, "minus(needed, settled) <= w.globalMax()", "true"}},
 }

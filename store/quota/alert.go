@@ -72,7 +72,7 @@ func (s *State) alertRejection(c *counter, units uint32) {
 	// Settled usage is not to blame if only reservations keep the request out, or if the request would not fit even
 	// without that usage, because it exceeds the whole limit or what lost and inherited units leave of it.
 	fitsOnceSettled := needed <= w.max()
-	fitsWithoutSpending := needed-min(needed, settled) <= w.globalMax()
+	fitsWithoutSpending := minus(needed, settled) <= w.globalMax()
 	if fitsOnceSettled || !fitsWithoutSpending || settled == 0 {
 		return
 	}

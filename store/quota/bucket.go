@@ -128,8 +128,11 @@ func (c *counter) isBucket() bool { return c.rule.limit.IsBucket() }
 
 func (c *counter) pace() Pace { return c.rule.limit.Pace(c.window.limitValue) }
 
+// fullAt returns the cluster time at which a bucket is full again, in ns. setBucketDebt stores it.
+func (w *window) fullAt() int64 { return int64(w.used) }
+
 // bucketDebt returns how long the bucket takes to fill, in ns. While it is leased, that is as of the latest report.
-func (c *counter) bucketDebt(now int64) int64 { return max(int64(c.window.used)-now*millisecond, 0) }
+func (c *counter) bucketDebt(now int64) int64 { return max(c.window.fullAt()-now*millisecond, 0) }
 
 // setBucketDebt is the inverse of bucketDebt.
 func (c *counter) setBucketDebt(s *State, debt int64) {
@@ -290,7 +293,7 @@ func (c *counter) grantBucket(s *State, h holder, r Report) Grant {
 		mayGrant = c.recallBucket(s)
 	}
 	if mayGrant {
-		c.takeFromBucket(s, 0)
+		c.chargeLostBulk(s)
 		w.leases = []lease{{holder: h, units: extent, term: s.terms.latest}}
 	} else if !r.Renew || r.Window != w.windowID || w.leaseOf(h) == nil || w.phase != Leasing {
 		return Grant{Phase: w.phase, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.limitValue}

@@ -50,6 +50,10 @@ func (c *counter) collectLostBulk() (units uint64) {
 	return units
 }
 
+// chargeLostBulk takes only the units of lost leases from the bucket. Like any other charge, it recalls the leader's
+// lease if there is one, and may otherwise lift a recall of the bulk leases.
+func (c *counter) chargeLostBulk(s *State) { c.takeFromBucket(s, 0) }
+
 // liftRecall lets the holders of bulk leases spend the bucket's units again, if it is at least half full.
 func (c *counter) liftRecall(s *State) {
 	w := &c.window
@@ -70,7 +74,12 @@ func (c *counter) viewBucket(now int64, value uint64, v *BulkView) {
 
 	aside, _ := c.aside()
 	left, free := c.bucketLeft(now)
-	v.Open = w.limitValue == value && len(w.leases) == 0 && w.bulkRecalled == 0 && aside > 0 && left >= aside
+	samePace := w.limitValue == value // only the log can convert the bucket to another pace
+	heldByLeader := len(w.leases) > 0
+	recalled := w.bulkRecalled != 0
+	coversLeases := aside > 0 && left >= aside
+
+	v.Open = samePace && !heldByLeader && !recalled && coversLeases
 	v.Max = value
 	v.Left = free
 }
@@ -91,7 +100,7 @@ func (s *State) countBucketUse(r *rule, l *bulkLease, use BulkUse) {
 		refilled := c.fullFor(s.now, use.takenAt(s.now))
 		c.setBucketDebt(s, c.bucketDebt(s.now)+cost-refilled)
 	}
-	c.takeFromBucket(s, 0)
+	c.chargeLostBulk(s)
 	s.storeCounter(c)
 }
 
@@ -100,7 +109,7 @@ func (s *State) countBucketUse(r *rule, l *bulkLease, use BulkUse) {
 func (c *counter) fullFor(now, taken int64) int64 {
 	since := taken * millisecond
 	if c.storage != nowhere { // a bucket that was forgotten had been full for backdatedMillis
-		since = max(since, int64(c.window.used))
+		since = max(since, c.window.fullAt())
 	}
 	return max(now*millisecond-since, 0)
 }

@@ -86,7 +86,7 @@ type window struct {
 	// emptyRegions is the sorted list of regions that have reported having no units left.
 	emptyRegions []string
 	// used counts the units charged, and can exceed the limit if that was lowered. A bucket has no count, and stores
-	// the time at which it is full again here, in ns.
+	// the time at which it is full again here, in ns; see fullAt.
 	used uint64
 	lost uint64 // the used units that holders did not report in time
 	// inherited is the part of used that was copied from the overflow counter; see counter.inherit.

@@ -361,7 +361,7 @@ func (p *part) reject(s *State, rejectedBy *part, admitted, n uint64, t *Take) i
 	case p.c.isBucket():
 		if _, lost := p.c.aside(); lost > 0 && p.known && p.fits == admitted { // the wait must include the lost units
 			p.counted = true
-			p.c.takeFromBucket(s, 0)
+			p.c.chargeLostBulk(s)
 		}
 		return p.c.taken(s, p.units).EndsIn
 
