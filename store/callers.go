@@ -191,7 +191,7 @@ func (s *Store) eachCaller(owner string, seeds map[quota.By][]quota.Seed, visit 
 
 	scan(owner)
 	for _, summary := range all.Summaries() {
-		if summary.Offer != nil && summary.Offer.Takes(owner) {
+		if summary.Offer != nil && summary.Offer.Includes(owner) {
 			scan(summary.Key)
 		}
 	}

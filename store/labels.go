@@ -10,7 +10,7 @@ func (s *Store) LabelValues(api, label string, visible func(product string) bool
 	all = true
 	for _, summary := range state.Summaries() {
 		switch {
-		case summary.Offer == nil || !summary.Offer.Takes(api):
+		case summary.Offer == nil || !summary.Offer.Includes(api):
 		case visible(summary.Key):
 			owners = append(owners, summary.Key)
 		default:
@@ -35,7 +35,7 @@ func (s *Store) LabelValues(api, label string, visible func(product string) bool
 func (s *Store) SharesLabelValue(api, label, value string, visible func(product string) bool) (found bool) {
 	state := s.machine.catalog()
 	for _, summary := range state.Summaries() {
-		if found || summary.Offer == nil || !summary.Offer.Takes(api) || visible(summary.Key) {
+		if found || summary.Offer == nil || !summary.Offer.Includes(api) || visible(summary.Key) {
 			continue
 		}
 		state.EachConsumerOf(summary.Key, func(c *catalog.Consumer) bool {

@@ -144,7 +144,7 @@ func (s *Store) usageConsumers() catalogConsumers { return catalogConsumers{s.ma
 func (p catalogConsumers) CallersOf(owner string, visit func(value string, c *catalog.Consumer) bool) {
 	p.EachConsumerOf(owner, func(c *catalog.Consumer) bool { return visit(c.CounterName(owner), c) })
 	for _, d := range p.Summaries() {
-		if d.Offer != nil && d.Offer.Takes(owner) {
+		if d.Offer != nil && d.Offer.Includes(owner) {
 			p.EachConsumerOf(d.Key, func(c *catalog.Consumer) bool { return visit(d.Key+"/"+c.ID, c) })
 		}
 	}

@@ -25,14 +25,14 @@ func (a *app) convertDocuments(files []string, flags *documentFlags, requireHTTP
 	opts.Name = flags.name
 	opts.Scheme = flags.scheme
 	opts.PublicURLs = flags.publicURLs
-	opts.Beside = flags.overlays != nil
+	opts.Merged = flags.overlays != nil
 	opts.KeepPlaceholders = true
 
-	hasOverrides := opts.Key != "" || opts.Name != "" || opts.Beside || opts.PublicURLs != nil || flags.backends != nil
+	hasOverrides := opts.Key != "" || opts.Name != "" || opts.Merged || opts.PublicURLs != nil || flags.backends != nil
 	if len(files) > 1 && hasOverrides {
 		return cli.Usagef("--with, --key, --title, --public-url and --backend apply to one document; convert the files one at a time")
 	}
-	if err := opts.GiveServers(flags.backends); err != nil {
+	if err := opts.SetBackends(flags.backends); err != nil {
 		return cli.Usagef("%v", err)
 	}
 

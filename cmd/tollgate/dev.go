@@ -160,7 +160,7 @@ func (a *app) runDev(ctx context.Context, cfg dev.Config) error {
 		return cli.Usagef("--endpoint-server requires a FILE; to proxy to a backend without one, use --backend")
 	}
 	var servers reader.Options
-	if err := errors.Join(servers.GiveServers(cfg.Backends), servers.CheckServers()); err != nil {
+	if err := errors.Join(servers.SetBackends(cfg.Backends), servers.CheckServers()); err != nil {
 		return cli.Usagef("--endpoint-server: %v", err)
 	}
 

@@ -174,9 +174,9 @@ func (f *documentFlags) parse(document *overlay.Document) (*reader.Document, err
 	opts.Name = f.name
 	opts.Scheme = f.scheme
 	opts.PublicURLs = f.publicURLs
-	opts.Beside = f.overlays != nil
+	opts.Merged = f.overlays != nil
 
-	if err := opts.GiveServers(f.backends); err != nil {
+	if err := opts.SetBackends(f.backends); err != nil {
 		return nil, err
 	}
 	return formats.Parse(document.Text, opts)

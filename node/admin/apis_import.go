@@ -310,14 +310,14 @@ func (im *importAttempt) parse(raw []byte) (*reader.Document, error) {
 	opts.Name = q["name"]
 	opts.Scheme = q["scheme"]
 	opts.PublicURLs = q.all("publicUrl")
-	opts.Beside = len(im.files) > 1
+	opts.Merged = len(im.files) > 1
 	opts.Stored = func(key string) []byte {
 		im.loadExisting(key)
 		im.dependsOnDraft = true
 		return im.stored
 	}
 
-	err := opts.GiveServers(q.all("endpointServer"))
+	err := opts.SetBackends(q.all("endpointServer"))
 	var doc *reader.Document
 	if err == nil {
 		doc, err = formats.Parse(raw, opts)

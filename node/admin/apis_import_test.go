@@ -48,7 +48,7 @@ func TestImportOfFiles(t *testing.T) {
 		{"openapi.json", ` from ["openapi.json"]`, "http://10.0.0.9"},
 		{"openapi.json, my%20gateway.yaml, %zz", ` from ["openapi.json" "my gateway.yaml"]`, "http://10.0.0.9/orders"},
 	} {
-		want := mustParse(t, document, reader.Options{New: true, Backend: "http://10.0.0.9", Beside: c.backend != "http://10.0.0.9"})
+		want := mustParse(t, document, reader.Options{New: true, Backend: "http://10.0.0.9", Merged: c.backend != "http://10.0.0.9"})
 		run(t, []call{{name: c.files, do: "POST /v1/domains?endpointServer=http://10.0.0.9", header: http.Header{api.FilesHeader: {c.files}}, body: document, status: 200,
 			want:  `{"key":"orders","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /orders/x → ` + c.backend + `/x"}`,
 			asked: fmt.Sprintf("domain orders; put orders {Deploy:false MustBeNew:false}%s %s", c.from, want.JSON)}}, nil)

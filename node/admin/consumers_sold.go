@@ -32,7 +32,7 @@ func (s *server) sellersOf(r *request, key string) (sellers, error) {
 	}
 
 	for _, summary := range all {
-		if summary.Offer == nil || summary.DeployedRevision == nil || !summary.Offer.Takes(key) {
+		if summary.Offer == nil || summary.DeployedRevision == nil || !summary.Offer.Includes(key) {
 			continue
 		}
 

@@ -222,7 +222,7 @@ func (s *server) unknownConsumer(r *request, key, name string) error {
 	}
 	hint := fmt.Sprintf("run tollgate consumers %s to list them", printable(owner))
 	for _, product := range all {
-		if qualified || product.Offer == nil || !product.Offer.Takes(key) {
+		if qualified || product.Offer == nil || !product.Offer.Includes(key) {
 			continue
 		}
 		if c, err := s.Control.Consumer(r.Context(), product.Key, id); err == nil && c.Former == key {

@@ -64,8 +64,8 @@ func needsSignature(api *config.API, a *config.Access) bool {
 
 func newAccess(api *config.API, from *config.Access, keys *apiKey, token *jwtAuth) *access {
 	a := &access{keys: keys, token: token, optional: from.Optional, signed: needsSignature(api, from)}
-	a.asksKey = from.Takes(config.WithKey)
-	a.asksToken = from.Takes(config.WithToken)
+	a.asksKey = from.Accepts(config.WithKey)
+	a.asksToken = from.Accepts(config.WithToken)
 
 	for _, w := range from.Ways {
 		rule := scopeRule{Way: w}

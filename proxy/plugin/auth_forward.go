@@ -73,7 +73,7 @@ func buildEndpointForwardAuth(env *Env, api *config.API, endpoint *config.Endpoi
 
 func newForwardAuth(env *Env, from *config.ForwardAuth) (Step, error) {
 	f := &forwardAuth{trusted: env.trusted}
-	if from == nil || !from.Asks() {
+	if from == nil || !from.IsEnabled() {
 		return f, nil
 	}
 

@@ -59,7 +59,7 @@ const subjectClaim = "sub"
 
 // limitsUsage reports whether requests to the API's usage paths call an auth service, and so need a rate limit.
 func limitsUsage(api *config.API) bool {
-	return api.Plugins.ForwardAuth != nil && api.Plugins.ForwardAuth.Asks()
+	return api.Plugins.ForwardAuth != nil && api.Plugins.ForwardAuth.IsEnabled()
 }
 
 // usageForwardAuth is the FORWARD_AUTH step of a usage path. It rejects a request that exceeds the rate, rather than

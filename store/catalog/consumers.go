@@ -243,7 +243,7 @@ func (s *State) ConsumersFor(api, id string) (list []*Consumer) {
 		list = append(list, c)
 	}
 	s.entries.Scan(func(key string, e *Entry) bool {
-		if offer := e.Deployed.Offer; offer != nil && offer.Takes(api) && s.Consumer(key, id) != nil {
+		if offer := e.Deployed.Offer; offer != nil && offer.Includes(api) && s.Consumer(key, id) != nil {
 			list = append(list, s.Consumer(key, id))
 		}
 		return true
@@ -419,7 +419,7 @@ func (s *State) move(api *Entry, to string) error {
 	if !ok {
 		return ErrNotFound
 	}
-	if api.Draft.Offer != nil || product.Deployed.Offer == nil || !product.Deployed.Offer.Takes(api.Key) {
+	if api.Draft.Offer != nil || product.Deployed.Offer == nil || !product.Deployed.Offer.Includes(api.Key) {
 		return ErrNotOffered
 	}
 

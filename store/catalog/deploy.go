@@ -81,7 +81,7 @@ func (s *State) deployable(key string, urls []string, onlyPublicURLs bool, limit
 		} else {
 			both = LimitsError{API: key, Product: e.Key, APILimits: count, ProductLimits: countProductLimits(e.Deployed.Limits, key)}
 		}
-		if both.APILimits+both.ProductLimits > MaxRequestLimits && cmp.Or(offer, other).Takes(both.API) {
+		if both.APILimits+both.ProductLimits > MaxRequestLimits && cmp.Or(offer, other).Includes(both.API) {
 			err = &both
 		}
 		return err == nil

@@ -32,7 +32,7 @@ func (s *State) eachCallerOf(owner string, visit func(*Consumer) bool) {
 
 	scan(owner)
 	s.entries.Scan(func(key string, e *Entry) bool {
-		if offer := e.Deployed.Offer; more && key != owner && offer != nil && offer.Takes(owner) {
+		if offer := e.Deployed.Offer; more && key != owner && offer != nil && offer.Includes(owner) {
 			scan(key)
 		}
 		return more

@@ -18,8 +18,8 @@ type Access struct {
 	Optional bool
 }
 
-// Takes reports whether any alternative needs the given credentials.
-func (a *Access) Takes(kind Credentials) bool {
+// Accepts reports whether any alternative needs the given credentials.
+func (a *Access) Accepts(kind Credentials) bool {
 	return slices.ContainsFunc(a.Ways, func(w Way) bool { return w.Needs.Has(kind) })
 }
 
@@ -209,8 +209,8 @@ type ForwardAuth struct {
 	PassHeaders []string `json:"passHeaders,omitempty"`
 }
 
-// Asks reports whether the plugin is enabled.
-func (f *ForwardAuth) Asks() bool { return f.Enabled == nil || *f.Enabled }
+// IsEnabled reports whether the plugin is enabled.
+func (f *ForwardAuth) IsEnabled() bool { return f.Enabled == nil || *f.Enabled }
 
 // Issuers returns the providers whose tokens are accepted, or nil if SecretKey is set.
 func (j *JWT) Issuers() []Provider {

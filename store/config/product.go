@@ -47,12 +47,12 @@ const (
 	MaxIssuerBytes     = 1024
 )
 
-// Takes reports whether the product includes an API.
-func (o *Offer) Takes(api string) bool {
+// Includes reports whether the product includes an API.
+func (o *Offer) Includes(api string) bool {
 	return slices.ContainsFunc(o.APIs, func(entry string) bool { return MatchesAPI(entry, api) })
 }
 
-// Index returns a function that is equivalent to Takes, but whose time doesn't grow with the number of names.
+// Index returns a function that is equivalent to Includes, but whose time doesn't grow with the number of names.
 func (o *Offer) Index() func(api string) bool {
 	names := make(map[string]bool, len(o.APIs))
 	patterns := &Offer{}
@@ -63,12 +63,12 @@ func (o *Offer) Index() func(api string) bool {
 			names[entry] = true
 		}
 	}
-	return func(api string) bool { return names[api] || patterns.Takes(api) }
+	return func(api string) bool { return names[api] || patterns.Includes(api) }
 }
 
-// TakesLater reports whether the product includes an API only through a wildcard.
-func (o *Offer) TakesLater(api string) bool {
-	return !slices.Contains(o.APIs, api) && o.Takes(api)
+// IncludesByWildcard reports whether the product includes an API only through a wildcard.
+func (o *Offer) IncludesByWildcard(api string) bool {
+	return !slices.Contains(o.APIs, api) && o.Includes(api)
 }
 
 // MatchesAPI reports whether an entry of Offer.APIs matches an API. Wildcards never match rate limit

@@ -65,7 +65,7 @@ func (a *API) ways(e *Endpoint) []Way {
 }
 
 func (a *API) forwardAuthURL(e *Endpoint) string {
-	if f := cmp.Or(e.Plugins.ForwardAuth, a.Plugins.ForwardAuth); f != nil && f.Asks() {
+	if f := cmp.Or(e.Plugins.ForwardAuth, a.Plugins.ForwardAuth); f != nil && f.IsEnabled() {
 		return f.URL
 	}
 	return ""

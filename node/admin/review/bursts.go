@@ -24,7 +24,7 @@ func (n *Neighbors) apiBurstWarnings(path string, api *config.API) (warnings []c
 	}
 
 	for _, product := range n.products() {
-		if !product.Offer.Takes(api.Key) {
+		if !product.Offer.Includes(api.Key) {
 			continue
 		}
 		if entry, ok := n.entry(product.Key); ok {

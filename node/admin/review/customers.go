@@ -126,7 +126,7 @@ func (c *customerCheck) removedPlans() error {
 		return err
 	}
 	key := c.next.Key
-	sellsThisAPI := func(offer *config.Offer) bool { return offer != nil && c.next.Product == nil && offer.Takes(key) }
+	sellsThisAPI := func(offer *config.Offer) bool { return offer != nil && c.next.Product == nil && offer.Includes(key) }
 	for _, summary := range state.Summaries() {
 		affected := summary.Key == key || sellsThisAPI(summary.Offer)
 		if !affected || !c.InScope(summary.Key) {

@@ -84,7 +84,7 @@ func (n *Neighbors) productWarnings(doc *reader.Document, live catalog.Revision)
 
 	var warnings []config.Problem
 	for _, product := range n.products() {
-		if product.Offer.TakesLater(doc.API.Key) {
+		if product.Offer.IncludesByWildcard(doc.API.Key) {
 			warnings = append(warnings, describe.Problemf(DialectOf(doc).RootPath(),
 				"product %q includes this API through a pattern, so its consumers can call the API once it is live",
 				product.Key))

@@ -51,7 +51,7 @@ func (w *writer) api(spec value) value {
 	o.putIf(limits || inFlight, "failOpen", failOpen(limits, inFlight))
 	o.put("rateLimitHeaders", boolean(hasHeaders(plugins.UsageQuota)))
 
-	o.putIf(plugins.ForwardAuth != nil && plugins.ForwardAuth.Asks(), "forwardAuth", forwardAuth(plugins.ForwardAuth))
+	o.putIf(plugins.ForwardAuth != nil && plugins.ForwardAuth.IsEnabled(), "forwardAuth", forwardAuth(plugins.ForwardAuth))
 	o.put("validate", validate(plugins.Validate))
 	o.put("rewrite", rewrite(plugins.URIRewrite))
 	o.put("routes", w.routes())
@@ -316,7 +316,7 @@ func forwardAuth(f *config.ForwardAuth) value {
 	switch {
 	case f == nil:
 		return ""
-	case !f.Asks():
+	case !f.IsEnabled():
 		return text("none")
 	}
 	var o object

@@ -146,7 +146,7 @@ func effectOf(model *config.API, e *config.Endpoint) endpointEffect {
 	if c := declared.UsageCost; c != nil && (c.Units != 1 || c.ReadsBody() || c.SettleHeader != "" || c.SettleFrom != nil) {
 		p.UsageCost = c
 	}
-	if f := cmp.Or(declared.ForwardAuth, inherited.ForwardAuth); f != nil && f.Asks() {
+	if f := cmp.Or(declared.ForwardAuth, inherited.ForwardAuth); f != nil && f.IsEnabled() {
 		p.ForwardAuth = &config.ForwardAuth{URL: f.URL, PassHeaders: f.PassHeaders}
 	}
 	if v := model.Validate(e); v != nil {

@@ -71,7 +71,7 @@ func (x *Index) OfCost(key string) config.Unit {
 	case owner.Product == nil:
 		return config.Plain
 	}
-	return config.DollarsIf(statesDollars(owner.Product) || slices.ContainsFunc(x.priced, owner.Product.Takes))
+	return config.DollarsIf(statesDollars(owner.Product) || slices.ContainsFunc(x.priced, owner.Product.Includes))
 }
 
 // statesDollars reports whether a product has an amount in dollars, which decides its unit while its APIs aren't live.
@@ -90,7 +90,7 @@ func (x *Index) OfLimit(key string, l *quota.Limit) config.Unit {
 	isStated := func(declared config.Limit) bool {
 		return declared.Dollars && new(declared.QuotaLimit("", "")).Name() == l.Name()
 	}
-	isCounted := func(api string) bool { return p.Takes(api) && !l.Excepts(api) }
+	isCounted := func(api string) bool { return p.Includes(api) && !l.Excepts(api) }
 	return config.DollarsIf(slices.ContainsFunc(p.Quotas, isStated) || slices.ContainsFunc(x.priced, isCounted))
 }
 

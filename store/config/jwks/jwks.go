@@ -47,8 +47,8 @@ var (
 // Set holds one provider's signature verification keys. It is read-only.
 type Set struct {
 	keys []key
-	// Odd reports whether the set contains keys that releases below feature level 6 would skip.
-	Odd bool
+	// Nonstandard reports whether the set contains keys that releases below feature level 6 would skip.
+	Nonstandard bool
 }
 
 type key struct {
@@ -74,7 +74,7 @@ func Parse(text []byte) (*Set, error) {
 
 	var keys []key
 	var skipReason error
-	odd := false
+	nonstandard := false
 	for _, raw := range in.Keys {
 		k, err := readKey(raw)
 		if err != nil {
@@ -94,12 +94,12 @@ func Parse(text []byte) (*Set, error) {
 			continue
 		}
 		keys = append(keys, parsed)
-		odd = odd || json.Unmarshal(raw, new(jose.JSONWebKey)) != nil
+		nonstandard = nonstandard || json.Unmarshal(raw, new(jose.JSONWebKey)) != nil
 	}
 
 	set, err := newSet(keys, skipReason)
 	if err == nil {
-		set.Odd = odd
+		set.Nonstandard = nonstandard
 	}
 	return set, err
 }

@@ -123,7 +123,7 @@ func (p *parser) by(n *node) quota.By {
 // checkKeyLimits reports the limits by key of a route and its tools if the route's rule never looks at an API key.
 func (p *parser) checkKeyLimits(s *settings) {
 	access := s.requirement.access
-	if access == nil || access.Takes(config.WithKey) || p.model.Plugins.APIKey == nil {
+	if access == nil || access.Accepts(config.WithKey) || p.model.Plugins.APIKey == nil {
 		return
 	}
 

@@ -336,7 +336,7 @@ func TestOverrides(t *testing.T) {
 	if _, err := Parse([]byte(file), opts); !strings.Contains(fmt.Sprint(err), "has its own backend") {
 		t.Errorf("a route kept its backend: %v", err)
 	}
-	opts.OwnServers = map[string]string{"GET /x": "http://f"}
+	opts.RouteBackends = map[string]string{"GET /x": "http://f"}
 	doc, err := Parse([]byte(file), opts)
 	const want = `{"apis":{"new":{"urls":["https://e.example","/new"],"backend":{"retries":1,"url":"http://d"},"routes":{"GET /x":{"backend":"http://f"}},"title":"New","httpsOnly":true}}}`
 	if err != nil || string(doc.JSON) != want {

@@ -25,7 +25,7 @@ func (p *parser) override(e entry, key string) string {
 		v = withField(v, "title", quote(opts.Name))
 	}
 	if e.section == keyProducts {
-		if opts.Backend != "" || opts.Scheme != "" || opts.PublicURLs != nil || len(opts.OwnServers) > 0 {
+		if opts.Backend != "" || opts.Scheme != "" || opts.PublicURLs != nil || len(opts.RouteBackends) > 0 {
 			p.Fail(v, "is a product, which has no backend and no URLs to override")
 		}
 		return v.Raw
@@ -40,7 +40,7 @@ func (p *parser) override(e entry, key string) string {
 	if opts.Backend != "" {
 		v = withBackend(v, opts.Backend)
 	}
-	if opts.Backend != "" || len(opts.OwnServers) > 0 {
+	if opts.Backend != "" || len(opts.RouteBackends) > 0 {
 		v = p.overrideRoutes(v)
 	}
 	return v.Raw
@@ -101,10 +101,10 @@ func (p *parser) overrideURLs(v source.Value, oldKey, key string) source.Value {
 	return withField(v, "urls", "["+strings.Join(list, ",")+"]")
 }
 
-// overrideRoutes applies reader.Options.OwnServers. If the API's backend is overridden, so must be every
+// overrideRoutes applies reader.Options.RouteBackends. If the API's backend is overridden, so must be every
 // route's, or a test deployment would send some of its requests to production.
 func (p *parser) overrideRoutes(v source.Value) source.Value {
-	unused := maps.Clone(p.Opts.OwnServers)
+	unused := maps.Clone(p.Opts.RouteBackends)
 	if routes, ok := child(v, "routes"); ok && routes.Kind() == source.KindObject {
 		var list []string
 		for _, m := range routes.Fields() {

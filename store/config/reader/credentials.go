@@ -61,7 +61,7 @@ func (p *Parser) KeySet(v source.Value) json.RawMessage {
 	switch {
 	case err != nil:
 		p.Fail(v, "%s", source.Shorten(err.Error(), 300))
-	case set.Odd:
+	case set.Nonstandard:
 		p.Needs = max(p.Needs, 6)
 	}
 	return raw

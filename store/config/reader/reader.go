@@ -62,11 +62,11 @@ type Options struct {
 	// Key, Name, Scheme ("http", "https" or "http,https") and Backend (a URL) override the document's values.
 	// They are stored in its gateway extension.
 	Key, Name, Scheme, Backend string
-	// Beside indicates that package overlay merged the plugins in from separate files. The document is then
+	// Merged indicates that package overlay merged the plugins in from separate files. The document is then
 	// treated as plain OpenAPI, so its base path is appended to Backend.
-	Beside bool
-	// OwnServers overrides Backend for individual endpoints. It maps an endpoint ID such as "GET /x" to a URL.
-	OwnServers map[string]string
+	Merged bool
+	// RouteBackends overrides Backend for individual endpoints. It maps an endpoint ID such as "GET /x" to a URL.
+	RouteBackends map[string]string
 	// PublicURLs, if set, replaces the document's public URLs and is stored in it. The entry OwnPublicURLs
 	// expands to the document's server URLs.
 	PublicURLs []string
@@ -116,11 +116,11 @@ type Detour struct {
 	Through, Protected *config.Endpoint
 }
 
-// GiveServers sets Backend and OwnServers from --endpoint-server values, which are "URL" for the API or "GET
+// SetBackends sets Backend and RouteBackends from --endpoint-server values, which are "URL" for the API or "GET
 // /x=URL" for one endpoint. Its error is of type config.Problems.
-func (o *Options) GiveServers(given []string) error {
+func (o *Options) SetBackends(given []string) error {
 	o.Backend = ""
-	o.OwnServers = nil
+	o.RouteBackends = nil
 
 	for _, s := range given {
 		method, rest, _ := strings.Cut(s, " ")
@@ -134,33 +134,33 @@ func (o *Options) GiveServers(given []string) error {
 					ShowURL(o.Backend), ShowURL(s))
 			}
 			o.Backend = s
-		case o.OwnServers[endpoint] != "":
+		case o.RouteBackends[endpoint] != "":
 			return source.RootProblem("two backends were passed with the document for %s: pass only one",
 				source.Shorten(source.Quote(endpoint), source.MaxShown))
 		default:
-			if o.OwnServers == nil {
-				o.OwnServers = map[string]string{}
+			if o.RouteBackends == nil {
+				o.RouteBackends = map[string]string{}
 			}
-			o.OwnServers[endpoint] = url
+			o.RouteBackends[endpoint] = url
 		}
 	}
 	return nil
 }
 
-// GivenServers is the inverse of GiveServers.
-func (o *Options) GivenServers() (list []string) {
+// BackendFlags is the inverse of SetBackends.
+func (o *Options) BackendFlags() (list []string) {
 	if o.Backend != "" {
 		list = append(list, o.Backend)
 	}
-	for _, endpoint := range slices.Sorted(maps.Keys(o.OwnServers)) {
-		list = append(list, endpoint+"="+o.OwnServers[endpoint])
+	for _, endpoint := range slices.Sorted(maps.Keys(o.RouteBackends)) {
+		list = append(list, endpoint+"="+o.RouteBackends[endpoint])
 	}
 	return list
 }
 
 // CheckServers checks the syntax of the backend URLs, independently of any document.
 func (o *Options) CheckServers() error {
-	for _, url := range append(slices.Collect(maps.Values(o.OwnServers)), o.Backend) {
+	for _, url := range append(slices.Collect(maps.Values(o.RouteBackends)), o.Backend) {
 		if fault := URLFault(url, false); url != "" && fault != "" {
 			return fmt.Errorf("%s %s", ShowURL(url), fault)
 		}

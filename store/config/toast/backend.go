@@ -79,7 +79,7 @@ func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *
 	hasProxy := proxy.Raw != ""
 	url := p.Opts.Backend
 	prefix := ""
-	if b.path != "" && p.addsPath(url, declared, b, hasProxy, ext == nil || p.Opts.Beside, d.HTTPProxy) {
+	if b.path != "" && p.addsPath(url, declared, b, hasProxy, ext == nil || p.Opts.Merged, d.HTTPProxy) {
 		prefix = b.path
 	}
 
@@ -200,7 +200,7 @@ func readEndpointProxy(o *object) *config.HTTPProxy {
 // endpointBackend returns the backend that the import supplied for an endpoint, and marks it as used. It
 // appends the base path if the API's backend also gets one.
 func (p *parser) endpointBackend(endpoint string) (url string, ok bool) {
-	if url, ok = p.Opts.OwnServers[endpoint]; !ok {
+	if url, ok = p.Opts.RouteBackends[endpoint]; !ok {
 		return "", false
 	}
 	if p.named == nil {
@@ -269,7 +269,7 @@ func (p *parser) overrideEndpointBackend(
 
 // unusedServers reports backends that were supplied for nonexistent endpoints.
 func (p *parser) unusedServers(root *object) {
-	for _, endpoint := range slices.Sorted(maps.Keys(p.Opts.OwnServers)) {
+	for _, endpoint := range slices.Sorted(maps.Keys(p.Opts.RouteBackends)) {
 		if !p.named[endpoint] {
 			p.Problems.Add(root.in.At, root.in.Path.Field("paths"),
 				fmt.Sprintf("has no route %s, for which a backend was passed (--backend, ?endpointServer=): "+

@@ -66,7 +66,7 @@ func readGolden(t testing.TB, file string) golden {
 			g.opts.Built = func(plugin string) bool { return slices.Contains(strings.Split(value, ", "), plugin) }
 		}
 	}
-	if err := g.opts.GiveServers(servers); err != nil {
+	if err := g.opts.SetBackends(servers); err != nil {
 		t.Fatal(err)
 	}
 	g.input = rest

@@ -24,7 +24,7 @@ type parser struct {
 	proxy      *config.HTTPProxy // API-level HTTP_PROXY; nil until it has been read
 
 	// prefix is the document's base path if that is appended to the backend URL. The named map marks the
-	// entries of reader.Options.OwnServers that have been used.
+	// entries of reader.Options.RouteBackends that have been used.
 	prefix string
 	named  map[string]bool
 	// isMissing is set once missingDefault has reported a variable.

@@ -21,9 +21,9 @@ import (
 // checkRoundTrip checks the invariants of every document that Parse accepts.
 func checkRoundTrip(t testing.TB, raw []byte, opts reader.Options, doc *reader.Document) {
 	t.Helper()
-	changesOperations := opts.OwnServers != nil || doc.API.PublicURLs != nil && slices.ContainsFunc(doc.API.Endpoints, func(e config.Endpoint) bool { return e.Plugins.HTTPProxy != nil })
+	changesOperations := opts.RouteBackends != nil || doc.API.PublicURLs != nil && slices.ContainsFunc(doc.API.Endpoints, func(e config.Endpoint) bool { return e.Plugins.HTTPProxy != nil })
 	// These options are now stored in the document.
-	opts.Key, opts.Name, opts.Scheme, opts.Backend, opts.OwnServers, opts.Stored, opts.PublicURLs = "", "", "", "", nil, nil, nil
+	opts.Key, opts.Name, opts.Scheme, opts.Backend, opts.RouteBackends, opts.Stored, opts.PublicURLs = "", "", "", "", nil, nil, nil
 	export := Export(doc.JSON, true)
 	if CameAsYAML(doc.JSON) {
 		export = ExportYAML(doc.JSON, true)
@@ -626,7 +626,7 @@ func FuzzParse(f *testing.F) {
 	}
 	for _, file := range files {
 		g := readGolden(f, file)
-		f.Add([]byte(g.input), strings.Join(g.opts.GivenServers(), "\n"))
+		f.Add([]byte(g.input), strings.Join(g.opts.BackendFlags(), "\n"))
 	}
 	f.Add([]byte(`{"a":"\"}`), "")
 	f.Add([]byte("swagger: 2.0\ninfo: &i {title: t}\nbasePath: /k\nx-i: {<<: *i, a: |\n  b\n  }\npaths: {/a: {get: {}}}\n"), "http://h")
@@ -637,7 +637,7 @@ func FuzzParse(f *testing.F) {
 	f.Add([]byte("openapi: 3.0.0\ninfo: {title: \"t\\/u\"}\nservers: [{url: '{{u}}'}]\npaths: {/a: {get: {}}}\nx-toastcloud-apigw: {key: k, publicUrls: ['https://a.example']}\n"), "http://h")
 	f.Fuzz(func(t *testing.T, raw []byte, servers string) {
 		opts := reader.Options{New: true, Advise: true, Pattern: noTripleStar, Rewrite: balanced}
-		if opts.GiveServers(strings.Split(servers, "\n")) != nil {
+		if opts.SetBackends(strings.Split(servers, "\n")) != nil {
 			return
 		}
 		if len(raw)%4 == 1 {
@@ -657,7 +657,7 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		opts.Backend, opts.OwnServers = "", nil
+		opts.Backend, opts.RouteBackends = "", nil
 		clone, err := Parse(renamed, opts)
 		if err != nil {
 			t.Fatalf("the clone request was rejected: %v", err)

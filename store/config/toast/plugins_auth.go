@@ -203,7 +203,7 @@ func readForwardAuth(o *object) *config.ForwardAuth {
 		on := o.boolean("isUse", false, "true (call the service) or false (skip the check)")
 		f.Enabled = &on
 	}
-	if o.has("url") || f.Asks() {
+	if o.has("url") || f.IsEnabled() {
 		f.URL = o.url("url", true)
 	}
 	f.PassHeaders = o.strings("passHeaders", false, `a list of header names, such as "X-Auth-Request-Email"`,

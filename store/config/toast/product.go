@@ -32,7 +32,7 @@ func (p *parser) product(o, ext *object, d *config.API) {
 	if v, ok := o.take("title"); ok && reader.NameFault(d.Name) != "" {
 		p.Fail(v, "%s: must be %s", reader.NameFault(d.Name), wantProductName)
 	}
-	if p.Opts.Backend != "" || p.Opts.Scheme != "" || p.Opts.PublicURLs != nil || len(p.Opts.OwnServers) > 0 {
+	if p.Opts.Backend != "" || p.Opts.Scheme != "" || p.Opts.PublicURLs != nil || len(p.Opts.RouteBackends) > 0 {
 		p.Fail(o.in, "is a product, which receives no requests: remove backends, schemes and public URLs")
 	}
 

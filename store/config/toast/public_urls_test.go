@@ -200,7 +200,7 @@ func TestPublicBackendOfEndpoint(t *testing.T) {
 			`"x-toastcloud-apigw":{"key":"k","publicUrls":["https://a.example"],"plugins":{"HTTP_PROXY":{"url":"http://b/in"}}}}`
 		opts := reader.Options{New: true}
 		if tc.given != "" {
-			if err := opts.GiveServers([]string{tc.given}); err != nil {
+			if err := opts.SetBackends([]string{tc.given}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -32,7 +32,7 @@ type Config struct {
 	Secrets map[string]Secret
 	// With lists overlay files that add plugins to the spec.
 	With []string
-	// Backends optionally overrides the spec's backends, in the format of reader.Options.GiveServers.
+	// Backends optionally overrides the spec's backends, in the format of reader.Options.SetBackends.
 	Backends []string
 	// Nodes is the number of nodes, from 1 to MaxNodes.
 	Nodes int

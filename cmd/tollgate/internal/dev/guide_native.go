@@ -49,7 +49,7 @@ func (p *publisher) nativeGuide(ctx context.Context, entries []checked) string {
 // exclusiveSeller returns a product that keeps an API from having its own consumers, or "".
 func exclusiveSeller(entries []checked, api string) string {
 	for _, e := range entries {
-		if p := e.api.Product; p != nil && p.Exclusive && p.Takes(api) {
+		if p := e.api.Product; p != nil && p.Exclusive && p.Includes(api) {
 			return e.Name
 		}
 	}

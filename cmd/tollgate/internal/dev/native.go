@@ -114,7 +114,7 @@ func (p *publisher) check(file *assembled) (entries []checked, problems overlay.
 	for _, e := range file.Entries {
 		opts := node.ParseOptions()
 		if !e.Product {
-			_ = opts.GiveServers(p.Backends) // the command has checked them
+			_ = opts.SetBackends(p.Backends) // the command has checked them
 		}
 		doc, err := formats.Parse(e.Text, opts)
 		if err != nil {

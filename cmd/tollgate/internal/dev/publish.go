@@ -152,8 +152,8 @@ var notKey = regexp.MustCompile(`[^a-z0-9]+`)
 // echo server.
 func (p *publisher) complete(text []byte) reader.Options {
 	opts := node.ParseOptions()
-	opts.Beside = p.With != nil
-	err := opts.GiveServers(p.Backends)
+	opts.Merged = p.With != nil
+	err := opts.SetBackends(p.Backends)
 	if err == nil {
 		_, err = formats.Parse(text, opts)
 	}
@@ -176,7 +176,7 @@ func (p *publisher) complete(text []byte) reader.Options {
 
 // save imports and deploys a spec. It can be retried safely, because deploying is idempotent.
 func (p *publisher) save(ctx context.Context, text []byte, opts reader.Options) (saved api.Saved, err error) {
-	query := url.Values{"deploy": {"true"}, "replace": {"true"}, "endpointServer": opts.GivenServers()}
+	query := url.Values{"deploy": {"true"}, "replace": {"true"}, "endpointServer": opts.BackendFlags()}
 	if opts.Key != "" {
 		query.Set("key", opts.Key)
 	}
