@@ -87,7 +87,7 @@ func (s *state) recordRefunds(by *catalog.Origin, product string, list []Refunde
 			continue
 		}
 
-		if entries <= maxAuditedRefunds {
+		if entries < maxAuditedRefunds+1 { // the extra entry is shared by all remaining consumers
 			s.addAudit(by, ActionRefund, product, 0)
 			entries++
 		}
@@ -131,7 +131,7 @@ func (s *Store) refundResult(index uint64) (Result, error) {
 }
 
 // LostUnits returns the units that each product's consumers have lost as of cluster time now, or as of the latest command
-// if that is later. It includes every prepaid product. It scans all balances, but without blocking updates.
+// if that is later. It omits the products that have lost nothing. It scans all balances, but without blocking updates.
 func (s *Store) LostUnits(now int64) map[string]uint64 {
 	if !read(s, func(st *state) bool { return st.quota.HasBalances() }) {
 		return nil

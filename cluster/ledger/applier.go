@@ -175,7 +175,7 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 	}
 
 	toAdmit, toReject := d.Admitted, d.Decided-d.Admitted
-	balance := group[0].class.balance // a request may be reused as soon as it has its response
+	balance := group[0].class.balanceMask // a request may be reused as soon as it has its response
 	for _, req := range group {
 		switch {
 		case toAdmit == 0 && toReject == 0:
@@ -188,7 +188,7 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 			toAdmit--
 			a.removeUndecided(req)
 			a.ledger.fillReceipt(req.receipt, req.class, req.targets, req.paid, req.missing, d.Taken)
-			v := quota.Verdict{Admitted: true, Payment: a.ledger.payment(req, d.Taken)}
+			v := quota.Verdict{Admitted: true, Payment: a.ledger.openPayment(req, d.Taken)}
 			if req.reserves() {
 				v.Reservation = a.ledger.newReservation(req.class, req.targets, req.paid, req.missing, req.price, d.Taken)
 			}
@@ -276,7 +276,7 @@ func (a *applier) settleRejected(req *request, byCaller bool) {
 }
 
 // returnAbandoned returns units that the log granted to n requests that have since timed out. The balance argument is
-// class.balance.
+// class.balanceMask.
 func (a *applier) returnAbandoned(t *quota.Take, d quota.Decision, n uint64, balance uint64) {
 	for i, item := range t.Items {
 		cost, reserve := t.Cost(i)
@@ -336,7 +336,7 @@ func learnDecision(req *request, counters uint64, d quota.Decision, sent instant
 			continue
 		}
 
-		if d.Insufficient && req.class.balance&(1<<i) != 0 {
+		if d.Insufficient && req.class.balanceMask&(1<<i) != 0 {
 			tgt.insufficientUntil.Store(sent.mono + insufficientFor)
 		}
 		if taken := d.Taken[next]; taken.Max > 0 && req.class.buckets&(1<<i) != 0 {
@@ -371,4 +371,11 @@ func resultMatches(batch *quota.Batch, res *quota.Result) bool {
 		len(res.Grants) == len(batch.Reports) &&
 		len(res.Signatures) == len(batch.Signatures) &&
 		len(res.Bulks) == len(batch.Bulks)
+}
+
+// isWrittenOff reports whether the log has written off a lease for which it has just granted no units. A grant includes
+// the units that the node already holds, so an empty one for an open lease means that the log no longer counts them as
+// leased.
+func (a *applier) isWrittenOff(le *lease) bool {
+	return a.version >= quota.VersionBudgets && le.recorded && le.outstanding > 0 && !le.closed
 }

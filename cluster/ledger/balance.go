@@ -8,45 +8,55 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// A balance is never leased, so only the log can charge it. A prepaid request's class has both the balance and the
-// allowance, if there is one, and pays together. If leases cover everything but the balance, the allowance has paid.
-// Otherwise the log chooses the payer, and names no window for the other one. What a balance pays stays
-// reserved until the request has been served, so that a crash lists it as lost rather than paid.
+// A prepaid request is paid either by its plan's allowance, if there is one, or by the consumer's balance. Its class
+// has a rule for each, and is decided in one of two ways:
+//
+//   - Locally, if leases cover every rule but the balance, which is never leased. The allowance has then paid.
+//   - By the log, which gets all of the request's counters and chooses the payer.
+//
+// Either way, the one that did not pay gets a zero quota.Taken, which receipts and reservations skip. What a balance
+// pays stays reserved until the request has been served, so that a crash lists it as lost rather than paid.
 
-// findBalance sets the class's balance and standby fields.
+// findBalance sets the class's balanceMask and standbyMask.
 func (cl *class) findBalance() {
 	i := slices.IndexFunc(cl.rules, func(r *rule) bool { return r.Kind() == quota.KindBalance })
 	if i < 0 {
 		return
 	}
 
-	cl.balance = 1 << i
+	cl.balanceMask = 1 << i
 	if slices.ContainsFunc(cl.rules, func(r *rule) bool { return r.Kind() == quota.KindAllowance }) {
-		cl.standby = cl.balance
+		cl.standbyMask = cl.balanceMask
 	}
 }
 
-// allowanceHasPaid reports whether the only missing counter is a balance that stands by for an allowance. At least one
-// counter must be missing.
-func (cl *class) allowanceHasPaid(missing uint64) bool { return missing == cl.standby }
+// allowanceHasPaid reports whether the only rule that leases don't cover is a balance that stands by for an allowance.
+// The mask of such rules must not be 0.
+func (cl *class) allowanceHasPaid(missing uint64) bool { return missing == cl.standbyMask }
 
 // admitByAllowance admits a request for which leases have paid everything but the balance.
 func (l *Ledger) admitByAllowance(cl *class, targets []target, paid []*lease, price price, r *quota.Receipt) quota.Verdict {
-	var unused [1]quota.Taken
-	l.fillReceipt(r, cl, targets, paid, cl.balance, unused[:])
+	// Proceed as if the log had been asked about the balance, and had not charged it.
+	missing := cl.balanceMask
+	var notCharged [1]quota.Taken
+	l.fillReceipt(r, cl, targets, paid, missing, notCharged[:])
 
 	v := quota.Verdict{Admitted: true}
 	if price.reserves() {
-		v.Reservation = l.newReservation(cl, targets, paid, cl.balance, price, unused[:])
+		v.Reservation = l.newReservation(cl, targets, paid, missing, price, notCharged[:])
 	}
 	return v
 }
 
-// payment returns the reservation that the log has made for an admitted request, or nil unless the balance is the payer.
-// The log was asked for all of the request's counters, so taken has the indexes of targets.
-func (l *Ledger) payment(r *request, taken []quota.Taken) quota.Reservation {
-	i := bits.TrailingZeros64(r.class.balance)
-	if r.class.balance == 0 || taken[i].Window == 0 {
+// openPayment starts tracking the reservation that the log has made on a balance for an admitted request. It returns
+// nil unless the balance is the payer. The log was asked for all of the request's counters, so taken has the indexes of
+// targets.
+func (l *Ledger) openPayment(r *request, taken []quota.Taken) quota.Reservation {
+	if r.class.balanceMask == 0 {
+		return nil
+	}
+	i := bits.TrailingZeros64(r.class.balanceMask)
+	if taken[i].Window == 0 { // the allowance has paid
 		return nil
 	}
 
@@ -57,11 +67,6 @@ func (l *Ledger) payment(r *request, taken []quota.Taken) quota.Reservation {
 		units:  uint64(r.units),
 		window: taken[i].Window,
 	}}}
-}
-
-// isWrittenOff reports whether the log has written off a lease for which it has just granted no units.
-func (a *applier) isWrittenOff(le *lease) bool {
-	return a.version >= quota.VersionBudgets && le.recorded && le.outstanding > 0 && !le.closed
 }
 
 // heartbeat is how long a node with unsettled reservations on balances, allowances or budgets goes without a batch, in ns.

@@ -28,8 +28,8 @@ type class struct {
 	bulk uint64
 	// buckets has bit i set if rules[i] is a token bucket.
 	buckets uint64
-	// balance has bit i set if rules[i] is a balance. standby is the same, but only if an allowance pays first.
-	balance, standby uint64
+	// balanceMask has bit i set if rules[i] is a balance. standbyMask is the same, but only if an allowance pays first.
+	balanceMask, standbyMask uint64
 	// conditional has bit i set if rules[i] is conditional for every request, and followsCost if it is so for those with
 	// Statuses; see conditional.go.
 	conditional, followsCost uint64

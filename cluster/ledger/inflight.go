@@ -15,13 +15,12 @@ type inFlight struct {
 	sent instant
 	// periodic is described at BatchSender.
 	periodic bool
-	// groups holds the requests for each element of batch.Takes. Likewise, reported holds the counter for each
-	// element of batch.Reports, and bulks the state for each element of batch.Bulks, whose lists are parts of uses.
-	groups     [][]*request
-	index      map[groupKey]int
-	reported   []*localCounter
-	bulks      []*bulk
-	uses       []quota.BulkUse
+
+	groups     [][]*request     // the requests for each element of batch.Takes
+	index      map[groupKey]int // positions in groups
+	reported   []*localCounter  // the counter for each element of batch.Reports
+	bulks      []*bulk          // the state for each element of batch.Bulks
+	uses       []quota.BulkUse  // the backing array of the lists in batch.Bulks
 	signatures []*signatureUse
 	// holds has the reservations of each use that has any.
 	holds   [][]*bulkHold
@@ -107,6 +106,7 @@ func (fl *inFlight) addTake(key groupKey, req *request) int {
 	fl.index[key] = i
 	t := quota.Take{Units: key.units, Reserve: key.reserve}
 
+	// The Take has items only for the missing rules, so the masks are renumbered from rules to items.
 	for n, tgt := range req.targets {
 		if key.missing&(1<<n) == 0 {
 			continue

@@ -203,7 +203,7 @@ func (l *Ledger) newReservation(
 			part.window, taken = taken[0].Window, taken[1:]
 		}
 
-		if !reserve || part.window == 0 || cl.balance&(1<<i) != 0 { // a balance that pays has a separate reservation
+		if !reserve || part.window == 0 || cl.balanceMask&(1<<i) != 0 { // a balance that pays has a separate reservation
 			continue
 		}
 		r.add(part)

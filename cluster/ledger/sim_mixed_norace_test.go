@@ -40,7 +40,7 @@ var mixedMutations = map[string]seededMutation{
 	"a reversed payment is missing from the allowance's record": {10, sourceChange{
 		quotaBooks, "served: int64(replaced)", "served: 0 * int64(replaced)"}},
 	"a refund leaves the allowance's units listed": {22, sourceChange{
-		quotaLost, "s.forgetLosses(b)\n\t}\n\n\ta :=", "_ = b\n\t}\n\n\ta :="}},
+		quotaLost, "s.forgetLosses(b)\n\t}\n\treturn amount", "_ = b\n\t}\n\treturn amount"}},
 	"a refund leaves the reservations listed": {332, sourceChange{
 		quotaLost, "h.refunded += h.units\n\t\t\th.units = 0", ""}},
 	"an unserved request uses up the allowance": {35, sourceChange{

@@ -165,7 +165,7 @@ func (stage *mixedStage) send() {
 	stage.applied = r.node.applied
 
 	cl := l.class(&stage.Request)
-	cl.recorded = (1<<len(cl.rules) - 1) &^ cl.balance // so that the receipt names every window
+	cl.recorded = (1<<len(cl.rules) - 1) &^ cl.balanceMask // so that the receipt names every window
 	r.asks = append(r.asks, stage)
 	v, waiting, err := l.ask(&stage.Request, 0)
 	if waiting == nil {

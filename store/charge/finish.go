@@ -50,7 +50,8 @@ const NoStatus = 0
 //	OverSharedLimit       refunded  refunded (2)  refunded (2)
 //	OverOwnLimit          canceled  canceled      canceled
 //
-// If the request is metered, (1) is settled at 0 and (2) is canceled. See hold for these terms.
+// If the request is metered, (1) is settled at 0 and (2) is canceled. A stage whose units were returned for a wait is
+// canceled whatever the outcome, and so is every later one. See hold for these terms.
 func (c *Charge) Finish(outcome Outcome, status int) {
 	if c.state == finished {
 		return

@@ -323,7 +323,7 @@ func (s *State) DropBalance(product, consumer string) {
 		return
 	}
 
-	for _, b := range s.closeBooks(product, consumer) {
+	for _, b := range s.writeOffAllowances(product, consumer) {
 		s.balances.books.Delete(b)
 	}
 	s.sweepDeleted(a.caller)

@@ -105,7 +105,7 @@ func (r reader) book() book {
 		ends:           r.time("ends"),
 		product:        r.String("product", 1, maxOwnerBytes),
 		seed:           Seed(r.digest()),
-		countsRequests: r.flag("counts requests"),
+		countsRequests: r.flag("singles"),
 		payer:          r.digest(),
 		credit:         r.number("credit"),
 		losses: wire.List(r.Reader, "losses", maxCount, func() loss {

@@ -5,8 +5,15 @@ import (
 	"slices"
 )
 
-// A node's reservations and leases are lost once the node is gone. This file decides when that is, lists what each
-// consumer has lost, and refunds it.
+// This file lists what each consumer of a prepaid product has lost with nodes that are gone (see State.isGone), and
+// refunds it. Units are written off lazily, so a lost unit is in one of two places:
+//
+//	           not written off yet                   written off
+//	balance    account.holds, under a gone holder    account.lost
+//	allowance  window.leases, under a gone holder    book.losses
+//
+// A write-off moves units from left to right, so the sum of both columns counts each unit once. It also adds an
+// allowance's units to window.lost, which is needed here only before VersionBudgets introduced books.
 
 const (
 	// HeartbeatMillis is the longest that a node with open reservations on an allowance or a balance may go without
@@ -57,13 +64,13 @@ func (s *State) allowances(product, consumer string, visit func(*counter)) {
 	}
 }
 
-// lostAllowance returns Balance.LostAllowance.
+// lostAllowance returns the units that a consumer's allowances have lost, whether or not they are written off yet.
 func (s *State) lostAllowance(product, consumer string, now int64) (lost uint64) {
 	s.allowances(product, consumer, func(c *counter) {
 		switch {
-		case s.version >= VersionBudgets:
+		case s.version >= VersionBudgets: // the written-off units are in the books below
 			lost += s.heldByGone(c, now)
-		case c.running(now):
+		case c.running(now): // without books, losses are forgotten when the window ends
 			lost += s.heldByGone(c, now) + c.window.lost
 		}
 	})
@@ -130,49 +137,64 @@ type Refund struct {
 
 // RefundLost gives a consumer its lost units back, after which they are no longer listed, so repeating it adds nothing. The
 // index is the log entry's. It needs VersionBudgets, and fails without any effect on the balance if TopUp would.
-func (s *State) RefundLost(product, consumer string, index uint64) (r Refund, err error) {
-	books := s.closeBooks(product, consumer)
+func (s *State) RefundLost(product, consumer string, index uint64) (Refund, error) {
+	allowance, err := s.refundAllowances(product, consumer, index)
+	if err != nil {
+		return Refund{}, err
+	}
+	return Refund{Reserved: s.refundReservations(product, consumer), Allowance: allowance}, nil
+}
+
+// refundAllowances turns what a consumer's allowances have lost into a top-up, and returns its amount. If the top-up
+// fails, the units remain written off, and so are still listed as lost.
+func (s *State) refundAllowances(product, consumer string, index uint64) (amount uint64, err error) {
+	books := s.writeOffAllowances(product, consumer)
 	for _, b := range books {
-		r.Allowance += b.worth(s.lostInBook(&b, s.now))
+		amount += b.worth(s.lostInBook(&b, s.now))
 	}
 
-	if r.Allowance > 0 {
-		r.Allowance = min(r.Allowance, MaxTopUp)
+	if amount > 0 {
+		amount = min(amount, MaxTopUp)
 		// The time tells apart the indexes of different clusters, whose top-ups a restore can bring together.
-		topUp := TopUp{ID: fmt.Sprintf("lost-allowance-%d-%d", s.now, index), Amount: int64(r.Allowance), Index: index}
+		topUp := TopUp{ID: fmt.Sprintf("lost-allowance-%d-%d", s.now, index), Amount: int64(amount), Index: index}
 		if _, err := s.TopUp(product, consumer, topUp); err != nil {
-			return Refund{}, err
+			return 0, err
 		}
 	}
+
 	for _, b := range books {
 		s.forgetLosses(b)
 	}
+	return amount, nil
+}
 
+// refundReservations frees the lost reservations on a consumer's balance, and returns their sum.
+func (s *State) refundReservations(product, consumer string) (freed uint64) {
 	a := s.accountOf(product, consumer)
-	r.Reserved = a.lost
+	freed = a.lost
 	a.lost = 0
 	for i := range a.holds {
 		if h := &a.holds[i]; s.isGone(h.holder, s.now) {
-			r.Reserved += h.units
+			freed += h.units
 			h.refunded += h.units
 			h.units = 0
 		}
 	}
 
-	if r.Reserved > 0 {
+	if freed > 0 {
 		a.alerted = false
 		s.balances.accounts.Set(a)
 	}
-	return r, nil
+	return freed
 }
 
-// closeBooks writes off what holders who are gone still have of a consumer's allowances, and returns the consumer's books.
-func (s *State) closeBooks(product, consumer string) []book {
+// writeOffAllowances moves what gone holders still have of a consumer's allowances to its books, and returns those.
+func (s *State) writeOffAllowances(product, consumer string) []book {
 	var counters []ID
 	s.allowances(product, consumer, func(c *counter) { counters = append(counters, c.id()) })
 
 	for _, id := range counters {
-		s.spares.free()
+		s.spares.free() // lets getCounter reuse the previous iteration's working copy
 		c := s.getCounter(s.rule(id.Rule), id.Caller)
 		c.writeOffGone(s)
 		s.storeCounter(c)
@@ -212,10 +234,10 @@ func (s *State) reservedByPresent(a *account) (n uint64) {
 	return n
 }
 
-// stranded returns Reading.Stranded.
+// stranded returns the units that silent nodes have reserved in the window. Unlike a replaced process, they may return.
 func (w *window) stranded(s *State) (n uint64) {
 	for _, l := range w.leases {
-		if s.isLatest(l.holder) && s.isGone(l.holder, s.now) {
+		if isSilent := s.isLatest(l.holder) && s.isGone(l.holder, s.now); isSilent {
 			n += l.reserved
 		}
 	}

@@ -93,8 +93,8 @@ func (d *Document) keepFormat() {
 	if ext := d.root.field(source.Extension); ext != nil && ext.isObject() && ext.field("format") == nil {
 		format := &node{key: "format", name: `"format"`, from: ext.from, at: ext.at, json: `"yaml"`}
 		ext.add(format)
-		ext.list = append([]*node{format}, ext.list[:len(ext.list)-1]...)
-		ext.index = nil // move it to the front
+		ext.list = append([]*node{format}, ext.list[:len(ext.list)-1]...) // move it to the front
+		ext.index = nil
 	}
 }
 

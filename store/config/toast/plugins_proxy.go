@@ -271,8 +271,8 @@ func readClientCertificate(o *object) *config.ClientCertificate {
 	if !ok {
 		return nil
 	}
-	in, ok := o.p.object(v, `an object such as {"certificate":"-----BEGIN CERTIFICATE-----…","key":"-----BEGIN `+
-		`PRIVATE KEY-----…"}`)
+	in, ok := o.p.object(v, `an object such as {"certificate":"-----BEGIN CERTIFICATE-----…",`+
+		`"key":"-----BEGIN PRIVATE KEY-----…"}`)
 	if !ok {
 		return nil
 	}
