@@ -144,7 +144,9 @@ func (d *Decision) awaitRegions(s *State, parts []part) {
 // parts looks up the counters of a Take, and returns false if a rule no longer exists, or if a deploy has made it
 // unclear which limit the caller has. A part's counter is nil if its window cannot be opened yet.
 func (s *State) parts(parts []part, t *Take) ([]part, bool) {
-	for _, item := range t.Items {
+	// Items and parts are used in place, because copying them is measurable in BenchmarkApply.
+	for i := range t.Items {
+		item := &t.Items[i]
 		r := s.rules[item.ID.Rule]
 		if r == nil || !r.hasCounterFor(item.ID.Caller) {
 			return nil, false
@@ -154,8 +156,11 @@ func (s *State) parts(parts []part, t *Take) ([]part, bool) {
 		}
 	}
 
-	for i, item := range t.Items {
-		p := part{c: s.counter(item.ID)}
+	for i := range t.Items {
+		item := &t.Items[i]
+		parts = append(parts, part{})
+		p := &parts[len(parts)-1]
+		p.c = s.counter(item.ID)
 		p.units, p.reserve = t.Cost(i)
 		if p.c != nil {
 			p.before = p.c.window
@@ -165,7 +170,6 @@ func (s *State) parts(parts []part, t *Take) ([]part, bool) {
 				p.c = nil
 			}
 		}
-		parts = append(parts, p)
 	}
 	return parts, true
 }
