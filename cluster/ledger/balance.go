@@ -12,7 +12,7 @@ import (
 // has a rule for each, and is decided in one of two ways:
 //
 //   - Locally, if leases cover every rule but the balance, which is never leased. The allowance has then paid.
-//   - By the log, which gets all of the request's counters and chooses the payer.
+//   - By the log, which gets all of the request's counters (see together.go) and chooses the payer.
 //
 // Either way, the one that did not pay gets a zero quota.Taken, which receipts and reservations skip. What a balance
 // pays stays reserved until the request has been served, so that a crash lists it as lost rather than paid.

@@ -29,7 +29,7 @@ func KeyedSpec(key string) string {
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"},"API_KEY":{}}}}`, key)
 }
 
-// CallersSpec returns a spec with API keys and a per-consumer quota.
+// CallersSpec returns a spec with a forwarded and a mocked route, and with the given API-level plugins.
 func CallersSpec(plugins string) string {
 	return `{"swagger":"2.0","info":{"title":"Callers","version":"1"},"basePath":"/c","schemes":["http"],
 		"paths":{"/x":{"get":{}},"/mock":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"ok"}}}}}},

@@ -52,6 +52,10 @@ const NoStatus = 0
 //
 // If the request is metered, (1) is settled at 0 and (2) is canceled. A stage whose units were returned for a wait is
 // canceled whatever the outcome, and so is every later one. See hold for these terms.
+//
+// There are three passes. refundUnserved ends the handles that the table refunds or cancels, and sets the cost to 0
+// where the table says so. applyStatus then releases what the status doesn't count, and hold.settle charges whatever is
+// left. A new outcome therefore usually needs only a case in refundUnserved.
 func (c *Charge) Finish(outcome Outcome, status int) {
 	if c.state == finished {
 		return
@@ -97,7 +101,7 @@ func (c *Charge) refundUnserved(outcome Outcome) {
 		case outcome == OverSharedLimit:
 			h.refund(waiver{cost: c.metered})
 		case outcome == NoCapacity:
-			h.refundConditional(waiver{cost: true})
+			h.refundConditional(waiver{cost: true}) // "canceled" in the table
 		}
 	}
 }

@@ -13,7 +13,8 @@ import (
 //	allowance  window.leases, under a gone holder    book.losses
 //
 // A write-off moves units from left to right, so the sum of both columns counts each unit once. It also adds an
-// allowance's units to window.lost, which is needed here only before VersionBudgets introduced books.
+// allowance's units to window.lost, which is needed here only before VersionBudgets introduced books. A book also
+// lists the open leases of an ended window, which are lost only if their holder is gone; see loss.expected.
 
 const (
 	// HeartbeatMillis is the longest that a node with open reservations on an allowance or a balance may go without
@@ -136,7 +137,8 @@ type Refund struct {
 }
 
 // RefundLost gives a consumer its lost units back, after which they are no longer listed, so repeating it adds nothing. The
-// index is the log entry's. It needs VersionBudgets, and fails without any effect on the balance if TopUp would.
+// index is the log entry's. It needs VersionBudgets, and fails without any effect on the balance if TopUp would. Leases
+// that have not expired yet stay listed, and are left to a later refund.
 func (s *State) RefundLost(product, consumer string, index uint64) (Refund, error) {
 	allowance, err := s.refundAllowances(product, consumer, index)
 	if err != nil {
@@ -189,6 +191,7 @@ func (s *State) refundReservations(product, consumer string) (freed uint64) {
 }
 
 // writeOffAllowances moves what gone holders still have of a consumer's allowances to its books, and returns those.
+// It leaves the leases that have not expired yet, because a replaced process may still be spending them.
 func (s *State) writeOffAllowances(product, consumer string) []book {
 	var counters []ID
 	s.allowances(product, consumer, func(c *counter) { counters = append(counters, c.id()) })

@@ -168,12 +168,16 @@ func hasEmptyLabel(name []byte) bool {
 	return false
 }
 
+// find tries the request's host, then its wildcard, and then the URLs without a host. foldedOwners must use the same
+// order.
 func (t *Table[T]) find(name, path, decoded []byte) (f Found[T], ok bool, err error) {
 	h := t.host(name)
 	if h != nil {
 		var isUnclear bool
 		f, ok, isUnclear = t.findOn(h, path, decoded)
-		if isUnclear && !(ok && t.guarded[f.API]) {
+		// With APIs at / and /v2, a path such as /v2;x is unclear. For a guarded API, isAmbiguous decides that below.
+		isGuarded := ok && t.guarded[f.API]
+		if isUnclear && !isGuarded {
 			return Found[T]{}, false, errUnclear
 		}
 		if !ok && t.hosts[h.wildcard] != nil {
@@ -241,46 +245,52 @@ func firstSegmentEnd(path []byte) int {
 	return len(path)
 }
 
-// isAmbiguous reports whether the folded path belongs to another API, and one of the two is guarded.
+// isAmbiguous reports whether the folded path belongs to another API, and one of the two is guarded. For example, /ADMIN
+// matches the API at /, but a backend that ignores case would serve what the API at /admin protects.
 func (t *Table[T]) isAmbiguous(h *host[T], api T, path, decoded []byte) bool {
 	if !t.foldable && len(path) == len(decoded) && route.Foldable(asString(decoded)) == 0 {
 		return false
 	}
 
 	var owners []T
-	bare := false // nothing follows the owners' path
-	matches := func(owner T) bool { return !bare || !t.slashed[owner] }
-	isGuarded := func(owner T) bool { return t.guarded[owner] }
-	var fallback *host[T]
-	if h != nil {
-		fallback = t.hosts[h.wildcard]
-	}
-
-	route.FoldAll.With(asString(decoded), func(folded string) {
-		for _, h := range [...]*host[T]{h, fallback, &t.anyHost} {
-			if h == nil {
-				continue
-			}
-
-			p, ok := h.folded.Find(folded)
-			bare = p.Length == len(folded)
-			if ok && !slices.ContainsFunc(h.owners[p.Index], matches) {
-				p, ok = h.folded.Find(parent(folded))
-				bare = false
-			}
-			if ok && (h != fallback || slices.ContainsFunc(h.owners[p.Index], isGuarded)) {
-				owners = h.owners[p.Index]
-				return
-			}
-		}
-	})
+	var bare bool
+	route.FoldAll.With(asString(decoded), func(folded string) { owners, bare = t.foldedOwners(h, folded) })
 
 	if slices.Contains(owners, api) {
 		return false
 	}
 	return slices.ContainsFunc(owners, func(other T) bool {
-		return matches(other) && (t.guarded[api] || t.guarded[other])
+		lacksSlash := bare && t.slashed[other]
+		return !lacksSlash && (t.guarded[api] || t.guarded[other])
 	})
+}
+
+// foldedOwners is like find for a folded path, which can match several APIs. The bare result reports that nothing
+// follows their prefix.
+func (t *Table[T]) foldedOwners(requested *host[T], folded string) (owners []T, bare bool) {
+	var wildcard *host[T]
+	if requested != nil {
+		wildcard = t.hosts[requested.wildcard]
+	}
+	acceptsBare := func(owner T) bool { return !t.slashed[owner] }
+	isGuarded := func(owner T) bool { return t.guarded[owner] }
+
+	for _, h := range [...]*host[T]{requested, wildcard, &t.anyHost} {
+		if h == nil {
+			continue
+		}
+
+		p, ok := h.folded.Find(folded)
+		bare = p.Length == len(folded)
+		if ok && bare && !slices.ContainsFunc(h.owners[p.Index], acceptsBare) {
+			p, ok = h.folded.Find(parent(folded))
+			bare = false
+		}
+		if ok && (h != wildcard || slices.ContainsFunc(h.owners[p.Index], isGuarded)) {
+			return h.owners[p.Index], bare
+		}
+	}
+	return nil, false
 }
 
 // asString is safe here because package route does not retain paths.
