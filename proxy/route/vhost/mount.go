@@ -176,8 +176,7 @@ func (t *Table[T]) find(name, path, decoded []byte) (f Found[T], ok bool, err er
 		var isUnclear bool
 		f, ok, isUnclear = t.findOn(h, path, decoded)
 		// With APIs at / and /v2, a path such as /v2;x is unclear. For a guarded API, isAmbiguous decides that below.
-		isGuarded := ok && t.guarded[f.API]
-		if isUnclear && !isGuarded {
+		if isUnclear && !(ok && t.guarded[f.API]) {
 			return Found[T]{}, false, errUnclear
 		}
 		if !ok && t.hosts[h.wildcard] != nil {
