@@ -265,12 +265,19 @@ func TestLargeMessages(t *testing.T) {
 		return message, nil
 	}).Addr().String(), 0, 1<<20)
 	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(slow)}}})
+
+	// A handshake that takes longer than redialEvery opens further connections, so count only the later ones.
+	if _, err := send(t, l, "us", "hello"); err != nil {
+		t.Fatal(err)
+	}
+	before := slow.conns.Load()
+
 	message := bytes.Repeat([]byte("m"), MaxMessageBytes)
 	if got, err := l.Send(t.Context(), "us", message); err != nil || !bytes.Equal(got, message) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
-	if n := slow.conns.Load(); n != 1 {
-		t.Errorf("it took %d connections", n)
+	if n := slow.conns.Load() - before; n != 0 {
+		t.Errorf("the link reconnected %d times during the transfer", n)
 	}
 	if _, err := l.Send(t.Context(), "us", append(message, 'm')); err == nil || !strings.Contains(err.Error(), "the limit is 4194304") {
 		t.Errorf("a larger message: %v", err)
