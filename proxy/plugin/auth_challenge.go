@@ -5,7 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
+	"github.com/tollgate/tollgate/store/charge"
 	"github.com/tollgate/tollgate/store/config"
 )
 
@@ -34,6 +36,32 @@ func (a *API) Challenges() (all [][]byte) {
 		}
 	}
 	return all
+}
+
+// noteChallenge tells the charge if a rejection only asks for credentials. HTTP 401 from a backend or an auth service
+// never qualifies, because the gateway doesn't know what those accept as a credential.
+func (a *API) noteChallenge(e *Exchange, rejection error) {
+	switch rejection {
+	case apierror.KeyUnknown, apierror.JWTAuthorizationEmpty, apierror.HMACTimestampEmpty, apierror.HMACAuthorizationEmpty:
+		if e.state != nil && e.state.accounts.charge.AwaitsStatus() && !a.hasCredentials(e) {
+			e.state.accounts.outcome = charge.Challenged
+		}
+	}
+}
+
+// hasCredentials reports whether the request has any credentials, even malformed ones or some that its route ignores.
+func (a *API) hasCredentials(e *Exchange) bool {
+	if value, _ := e.Request.Fields.Value(authorization); len(value) > 0 {
+		return true
+	}
+	if a.keys != nil && (a.keys.isSent(e) || e.identity().queryKey.count > 0) {
+		return true
+	}
+	if j, ok := a.shared[slotOf(config.PluginJWT)].(*jwtAuth); ok {
+		token, unique := j.from.token(e.Request.Fields)
+		return len(token) > 0 || !unique
+	}
+	return false
 }
 
 func (k *apiKey) challenge() []byte { return k.authenticate }

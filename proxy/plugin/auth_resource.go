@@ -49,7 +49,7 @@ func (a *API) MetadataChain() (*Chain, error) {
 		}),
 	}
 
-	ch := &Chain{firstQuota: -1}
+	ch := &Chain{api: a, firstQuota: -1}
 	if slot := slotOf(config.PluginIPACL); a.shared[slot] != nil {
 		ch.add(a.shared[slot], slot)
 	}

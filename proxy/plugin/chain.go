@@ -67,6 +67,7 @@ func (a *API) Return(e *Exchange) {
 
 // Chain holds one endpoint's steps in execution order, ending with HTTP_PROXY.
 type Chain struct {
+	api   *API
 	steps []Step
 	// returners[i] is steps[i] if that step is a Returner, and nil otherwise.
 	returners []Returner
@@ -96,7 +97,7 @@ func (a *API) Chain(endpoint *config.Endpoint) (*Chain, error) {
 
 // buildChain builds the steps for a range of the order table. The function returns the endpoint that configures each one.
 func (a *API) buildChain(from, to int, endpointAt func(slot int) *config.Endpoint) (*Chain, error) {
-	ch := &Chain{firstQuota: -1}
+	ch := &Chain{api: a, firstQuota: -1}
 	for slot := from; slot < to; slot++ {
 		endpoint := endpointAt(slot)
 		ch.showsUsage = endpoint.ShowsUsage
@@ -163,6 +164,7 @@ func (ch *Chain) Admit(e *Exchange) (responded bool, err error) {
 			if e.By == "" { // a step that covers two plugins sets e.By itself
 				e.By = ch.name(i)
 			}
+			ch.api.noteChallenge(e, err)
 			return false, err
 		}
 

@@ -133,6 +133,12 @@ var scenarios = []struct {
 		r.Finish(Completed, 200)
 	}, "early count = 1; awaits the cost: false; early = 4; late = 4"},
 
+	{"a challenge matches no statuses, even if its client has left", func(r *request) {
+		r.conditional = true
+		r.pass(quota.BeforeAuth)
+		r.Finish(Challenged, NoStatus)
+	}, "early statuses see 600; early = 10; early statuses = 10; unbill 10"},
+
 	{"an allowance stays reserved until the request has its slot", func(r *request) {
 		r.route.Limits = append(r.route.Limits, slotQueue)
 		r.payer.HasAllowance = true

@@ -24,6 +24,9 @@ const (
 	// OverOwnLimit means that a per-caller limit or one with a wait has rejected the request, which counts against no
 	// other limit.
 	OverOwnLimit
+	// Challenged is like Completed, but the gateway has asked a client without any credentials to authenticate. That
+	// counts under no statuses, because it is not a failed login, and some clients send credentials only when asked.
+	Challenged
 )
 
 // RejectedBy returns the outcome of a request that a verdict rejects.
@@ -38,6 +41,9 @@ func RejectedBy(v *quota.Verdict) Outcome {
 // could guess passwords for free.
 const NoStatus = 0
 
+// unlistedStatus is a status that no list of statuses can include.
+const unlistedStatus = quota.MaxStatus + 1
+
 // Finish settles everything that the request holds, given the HTTP status of its response. Later calls do nothing.
 //
 // A forwarded request is charged its cost wherever its status counts, and only Abandoned changes that. Any other request
@@ -45,6 +51,7 @@ const NoStatus = 0
 //
 //	outcome               counted   reserved      conditional
 //	Completed, Abandoned  settled   settled (1)   settled if the status counts
+//	Challenged            settled   settled (1)   settled unless it has statuses
 //	Undelivered           settled   settled at 0  settled if the status counts
 //	NoCapacity            settled   settled at 0  canceled
 //	OverSharedLimit       refunded  refunded (2)  refunded (2)
@@ -118,6 +125,9 @@ func (c *Charge) canWaive() bool {
 
 // applyStatus returns the units that don't count for a response with that status.
 func (c *Charge) applyStatus(outcome Outcome, status int) {
+	if outcome == Challenged {
+		status = unlistedStatus
+	}
 	if status == NoStatus || (outcome == Abandoned && c.state == forwarded) {
 		return
 	}

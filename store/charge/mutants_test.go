@@ -24,6 +24,7 @@ func TestScenariosCanFail(t *testing.T) {
 		{"a shared limit's rejection is never counted", "finish.go", "h.refund(waiver{cost: c.metered})", "h.cancel()"},
 		{"a per-caller rejection is counted", "finish.go", "if v.ByCaller {", "if false {"},
 		{"a rejection matches statuses", "hold.go", "h.refundConditional(waive)", ""},
+		{"a challenge is a failed login", "finish.go", "status = unlistedStatus", ""},
 		{"a message reserves its tool's cost", "charge.go",
 			"c.estimate > 0 && needs.pricing != PerMessage", "c.estimate > 0"},
 		{"a message is charged its tool's cost", "hold.go", "h.needs.pricing == PerMessage", "false"},

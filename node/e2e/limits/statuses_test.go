@@ -64,6 +64,23 @@ func TestStatuses(t *testing.T) {
 		}
 	})
 
+	t.Run("a challenge is not a failed login", func(t *testing.T) {
+		deploy(t, b.API("basic", `"auth":{"apiKey":{"basic":true,"query":"key"}},"routes":{"/401":{"auth":"none"}},`+
+			`"limits":{"max":6,"per":"15m","statuses":401,"beforeAuth":true}`))
+		for range 10 {
+			e2e.Get(t, n, "/basic/200").WantStatus(t, 401)
+		}
+		e2e.AwaitUsed(t, n, "basic", 0)
+
+		for _, value := range []string{"Basic YTpi", "Basic !", "Digest x"} {
+			e2e.Get(t, n, "/basic/200", "Authorization", value).WantStatus(t, 401)
+		}
+		e2e.Get(t, n, "/basic/200", "X-Api-Key", "wrong").WantStatus(t, 401)
+		e2e.Get(t, n, "/basic/200?key=wrong").WantStatus(t, 401)
+		e2e.Get(t, n, "/basic/401").WantStatus(t, 401)
+		e2e.Get(t, n, "/basic/200").WantStatus(t, 429)
+	})
+
 	t.Run("the last unit is back before the response", func(t *testing.T) {
 		deploy(t, b.API("last", `"limits":{"max":1,"per":"15m","statuses":401}`))
 		rejected := 0
