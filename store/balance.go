@@ -123,7 +123,7 @@ func (s *state) applyConsumer(c *catalog.ConsumerCommand) error {
 	}
 	if s.level >= Level8 {
 		s.catalog.NumberNamesake(c)
-		s.catalog.ContinueKey(c)
+		s.catalog.ContinueKey(c, s.rotationTime())
 	}
 
 	return s.deleteBalances(deleted, func() error { return s.catalog.ApplyConsumer(*c, s.quota.Now(), s.level >= Level6) })

@@ -20,6 +20,7 @@ type keyring struct {
 	*testing.T
 	s       state
 	seconds int64
+	level   FeatureLevel
 }
 
 var (
@@ -28,7 +29,7 @@ var (
 )
 
 func newKeyring(t *testing.T) *keyring {
-	r := &keyring{T: t, s: newState(), seconds: 1000}
+	r := &keyring{T: t, s: newState(), seconds: 1000, level: Level8}
 	limits := []quota.Limit{perConsumer, perKey}
 	r.catalog(catalog.Put(config.Draft{Key: "geo", Document: []byte("{}"), Limits: limits}, true))
 	r.catalog(catalog.Put(config.Draft{Key: "maps", Document: []byte("{}"), Limits: limits, Offer: &config.Offer{APIs: []string{"geo"}}}, true))
@@ -38,7 +39,7 @@ func newKeyring(t *testing.T) *keyring {
 
 func (r *keyring) do(c Command, want error) Result {
 	r.Helper()
-	c.Level, c.Time, c.Term = Level8, r.seconds*1000, 1
+	c.Level, c.Time, c.Term = r.level, r.seconds*1000, 1
 	d := mustDecode(r.T, c.Append(nil))
 	if c.Kind != KindCatalog && c.Kind != KindBatches && !reflect.DeepEqual(d.Command, c) {
 		r.Fatalf("%+v was decoded as %+v", c, d.Command)
@@ -308,6 +309,24 @@ func TestLimitsOfLevel8(t *testing.T) {
 		r.catalog(*c.Catalog)
 		if e, _ := r.s.catalog.Entry("d"); !e.Deployed.Limits[0].Equal(limit) {
 			t.Errorf("%+v was stored as %+v", limit, e.Deployed.Limits[0])
+		}
+	}
+}
+
+func TestRotationSkipsExpiredKeys(t *testing.T) {
+	for _, c := range []struct {
+		level        FeatureLevel
+		firstExpires catalog.Expiry
+		continues    string
+	}{{Level8, catalog.Never, "second"}, {Level9, catalog.Never, "first"}, {Level9, 1100, "second"}} {
+		r := newKeyring(t)
+		r.level = c.level
+		r.add("first", c.firstExpires, catalog.KeySettings{})
+		r.add("second", 1100, catalog.KeySettings{})
+		r.advanceTo(1100)
+		r.rotate("new", "", 1200, nil)
+		if kim := r.kim(); kim.KeyByPrefix("new").CounterID() != kim.KeyByPrefix(c.continues).CounterID() {
+			t.Errorf("%+v: the new key continues another one", c)
 		}
 	}
 }

@@ -14,6 +14,14 @@ func (s *Store) now() time.Time {
 	return s.cfg.Clock()
 }
 
+// rotationTime returns the time for catalog.State.ContinueKey. Below Level9, a rotation ignores expiries.
+func (s *state) rotationTime() time.Time {
+	if s.level < Level9 {
+		return time.Time{}
+	}
+	return time.UnixMilli(s.quota.Now())
+}
+
 // ConsumersFor returns the consumers with this ID that may call an API; see catalog.State.ConsumersFor.
 func (s *Store) ConsumersFor(owner, id string) []*catalog.Consumer {
 	return read(s, func(st *state) []*catalog.Consumer { return st.catalog.ConsumersFor(owner, id) })

@@ -76,7 +76,7 @@ func (a *app) rotateKeysCommand() *cobra.Command {
 		Short: "Create an API key and let the old ones expire",
 		Long: "Create an API key and print it. The old keys expire at the end of the overlap, unless they already expire earlier.\n" +
 			"With --key, the new key replaces that one, and both share its counts, budget and scopes. Otherwise it replaces all\n" +
-			"keys without a budget or scopes, and continues the counts of the latest one.",
+			"keys without a budget or scopes, and continues the counts of the latest one that is still valid.",
 		Example: "  tollgate keys rotate shop kim --overlap 7d\n" +
 			"  tollgate keys rotate shop kim --key tg_4fGh81Kz",
 	})

@@ -136,16 +136,22 @@ func (d *decoder) scopes() []string {
 	return wire.List(d.Reader, "scopes", MaxKeyScopes, func() string { return d.interned("scope", 1, MaxKeyScopeBytes) })
 }
 
-// ContinueKey makes a rotation that names no key continue the consumer's latest ordinary one. It requires feature level
-// 8, and must be called just before the command is applied.
-func (s *State) ContinueKey(c *ConsumerCommand) {
+// ContinueKey makes a rotation that names no key continue the consumer's latest ordinary one. It prefers the keys that
+// are valid at the given time, and at the zero time, all are. It requires feature level 8, and must be called just
+// before the command is applied.
+func (s *State) ContinueKey(c *ConsumerCommand, now time.Time) {
 	old := s.Consumer(c.Owner, c.ID)
 	if old == nil || c.OthersExpire == Never || c.Key.Replaces != "" {
 		return
 	}
+
+	foundValid := false
 	for i := range old.Keys {
-		if old.Keys[i].IsOrdinary() {
-			c.continues = old.Keys[i].Prefix
+		k := &old.Keys[i]
+		isValid := !k.Expires().Passed(now)
+		if k.IsOrdinary() && (isValid || !foundValid) {
+			c.continues = k.Prefix
+			foundValid = isValid
 		}
 	}
 }
