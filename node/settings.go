@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/proxy"
+	"github.com/tollgate/tollgate/store/quantity"
 )
 
 // EnvPrefix is the prefix of all Tollgate environment variables.
@@ -95,17 +96,17 @@ func (s Setting) Parse(text string) (any, error) {
 		return b, nil
 
 	case Duration:
-		d, err := time.ParseDuration(text)
-		if err == nil && d == 0 && s.Low == time.Duration(0) {
+		d, ok := quantity.ParseDuration(text)
+		if ok && d == 0 && s.Low == time.Duration(0) {
 			return d, nil
 		}
-		if err != nil || d <= 0 {
+		if !ok || d <= 0 {
 			return nil, fmt.Errorf("must be a positive duration, such as 500ms or 2s, got %q", text)
 		}
 		return d, nil
 
 	case Number:
-		n, err := strconv.Atoi(text)
+		n, err := strconv.Atoi(quantity.Ungroup(text))
 		if err != nil || n < 1 {
 			return nil, fmt.Errorf("must be a positive integer, got %q", text)
 		}
@@ -286,14 +287,14 @@ func (s Size) String() string {
 }
 
 func parseSize(text string) (Size, error) {
-	digits, unit := text, Size(1)
+	digits, unit := strings.TrimSuffix(text, "B"), Size(1)
 	for _, u := range sizeUnits {
 		if before, ok := strings.CutSuffix(text, u.name); ok {
 			digits, unit = before, u.bytes
 		}
 	}
 
-	n, err := strconv.ParseInt(digits, 10, 64)
+	n, err := strconv.ParseInt(quantity.Ungroup(digits), 10, 64)
 	if err != nil || n < 1 || n > math.MaxInt64/int64(unit) {
 		return 0, fmt.Errorf("must be a number of bytes or a size such as 64KiB or 10MiB, got %q", text)
 	}

@@ -119,6 +119,7 @@ func (a *app) rootCommand() *cobra.Command {
 		"The global flags apply to every command that connects to a node's admin API.\n\nDocumentation: " + documentation
 	cli.SetGlobalFlags(root, connectionFlags())
 	root.AddCommand(a.manCommand(), a.formerBenchCommand(), a.VersionCommand(v))
+	acceptConfigDurations(root)
 	return root
 }
 

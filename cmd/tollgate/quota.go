@@ -263,7 +263,7 @@ type windowFlags struct {
 func (f *windowFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.window, "window", "",
-		"the limit's `WINDOW`: its length in seconds, or a calendar unit such as month")
+		"the limit's `WINDOW`, such as month or 15m, or its length in seconds")
 	flags.StringVar(&f.endpoint, "route", "",
 		"`ROUTE` that the limit is set on, such as \"GET /items/{id}\" (default: the API itself)")
 	cli.Alias(cmd, "route", "endpoint")
@@ -281,10 +281,12 @@ func (f *windowFlags) add(cmd *cobra.Command) {
 
 // body builds the request body, including any extra fields that are passed in.
 func (f *windowFlags) body(extra map[string]any) ([]byte, error) {
-	fields := map[string]any{"window": f.window}
-	if n, err := strconv.ParseUint(f.window, 10, 32); err == nil {
-		fields["window"] = n
+	window, err := parseWindow(f.window)
+	if err != nil {
+		return nil, err
 	}
+
+	fields := map[string]any{"window": window}
 	for name, value := range map[string]string{"endpoint": f.endpoint, "target": f.target, "by": f.by, "caller": f.caller} {
 		if value != "" {
 			fields[name] = value
@@ -339,7 +341,7 @@ func (a *app) adjustQuotaCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "adjust API",
 		Short: "Raise or lower a limit for the current window only",
-		Example: "  tollgate quota adjust shop --window 86400 --add 1000\n" +
+		Example: "  tollgate quota adjust shop --window 24h --add 1000\n" +
 			"  tollgate quota adjust ai --window month --by consumer --caller kim --add 20usd",
 		Args: cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -40,29 +39,6 @@ func (f *overrideFlags) add(cmd *cobra.Command) {
 		"select the token bucket, if a fixed window has the same length and callers")
 	_ = cmd.MarkFlagRequired("by")
 	_ = cmd.MarkFlagRequired("caller")
-}
-
-// windowSeconds has the lengths of the units in which a config file can give a window.
-var windowSeconds = map[string]uint64{"s": 1, "second": 1, "m": 60, "min": 60, "h": 3600, "d": 24 * 3600}
-
-// parseWindow parses a window as a config file spells it, or a number of seconds. It may be empty.
-func parseWindow(text string) (api.Window, error) {
-	if _, isCalendar := quota.ParseUnit(text); isCalendar || text == "" {
-		return api.Window(text), nil
-	}
-
-	unit := strings.TrimLeft(text, "0123456789")
-	count, err := strconv.ParseUint(strings.TrimSuffix(text, unit), 10, 32)
-	switch {
-	case unit == "" && err == nil:
-		return api.Window(text), nil
-	case unit == text && unit != "d" && windowSeconds[unit] != 0: // a bare d could also mean the calendar day
-		count = 1
-	case err != nil || windowSeconds[unit] == 0:
-		return "", cli.Usagef("invalid window %q: must be a calendar unit such as day or month, or a duration such as s, 15m or 24h",
-			text)
-	}
-	return api.Window(strconv.FormatUint(count*windowSeconds[unit], 10)), nil
 }
 
 func (a *app) setQuotaCommand() *cobra.Command {

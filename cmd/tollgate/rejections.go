@@ -15,6 +15,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/quantity"
 )
 
 func (a *app) rejectionsCommand() *cobra.Command {
@@ -77,14 +78,8 @@ func pastTime(text string, now time.Time) (time.Time, bool) {
 		return time.Unix(int64(seconds), 0), true
 	}
 
-	text = strings.TrimPrefix(text, "-")
-	if number, ok := strings.CutSuffix(text, "d"); ok {
-		const dayBits = 12 // up to 4,095 days, which cannot overflow a Duration
-		days, err := strconv.ParseUint(number, 10, dayBits)
-		return now.Add(-time.Duration(days) * 24 * time.Hour), err == nil
-	}
-	ago, err := time.ParseDuration(text)
-	return now.Add(-ago), err == nil && ago >= 0
+	ago, ok := quantity.ParseDuration(strings.TrimPrefix(text, "-"))
+	return now.Add(-ago), ok && ago >= 0
 }
 
 func showRejections(response []byte, out *bytes.Buffer, query url.Values) error {

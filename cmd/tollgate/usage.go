@@ -47,6 +47,13 @@ func (a *app) usageCommand() *cobra.Command {
 					query.Set(name, *text)
 				}
 			}
+			if query.Has("window") {
+				window, err := parseWindow(query.Get("window"))
+				if err != nil {
+					return err
+				}
+				query.Set("window", string(window))
+			}
 			if running {
 				query.Set("running", "true")
 			}
@@ -99,7 +106,7 @@ func (a *app) usageCommand() *cobra.Command {
 		{"by", "by", "break usage down by `GROUP`: consumer, key, route, plan, day, month or label:NAME"},
 		{"caller", "caller", "only include this `CONSUMER`"},
 		{"window", "window", "report on the limit with this `WINDOW`: " +
-			"its length in seconds, or a calendar unit such as month (default: the limit with the most usage)"},
+			"a calendar unit such as month, a duration such as 24h, or seconds (default: the limit with the most usage)"},
 	} {
 		parameters[flag.query] = cmd.Flags().String(flag.name, "", flag.help)
 	}
@@ -270,7 +277,9 @@ func (a *app) statsCommand() *cobra.Command {
 	flags.StringVar(&from, "from", "", "start `TIME` (default: an hour before --to)")
 	flags.StringVar(&to, "to", "", "end `TIME` (default: now)")
 	flags.IntVar(&step, "step", 0,
-		"`SECONDS` per row: 60, 600 or 86400 (default: the finest resolution still stored for --from)")
+		"`SECONDS` per row: 60, 600 or 86400, or else 1m, 10m or 1d (default: the finest resolution still stored for --from)")
+	stepFlag := flags.Lookup("step")
+	stepFlag.Value = secondsValue{stepFlag.Value}
 	flags.StringVar(&endpoint, "route", "", "show only this `ROUTE`, such as \"GET /items/{id}\"")
 	cli.Alias(cmd, "route", "endpoint")
 	return cmd

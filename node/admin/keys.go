@@ -18,6 +18,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
+	"github.com/tollgate/tollgate/store/quantity"
 )
 
 // newKey generates an API key from 32 random bytes, encoded in base62.
@@ -192,7 +193,7 @@ var (
 
 // expiryAfter parses a duration such as 90d, and returns its end.
 func expiryAfter(text string, now time.Time) (_ catalog.Expiry, ok bool) {
-	m := durationForm.FindStringSubmatch(text)
+	m := durationForm.FindStringSubmatch(quantity.Ungroup(text))
 	if m == nil {
 		return catalog.ExpiryAt(now), text == "0"
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/errclass"
+	"github.com/tollgate/tollgate/store/quantity"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -82,27 +83,24 @@ func (r *request) target(more ...field) (t quota.Target, value []byte, problems 
 	return t, value, problems, nil
 }
 
-// readWindow parses a window, given as either resetTimeSeconds or a period unit.
+// readWindow parses a window, given in seconds or as a config file spells it.
 func readWindow(raw json.RawMessage, name *quota.LimitName) (fault string) {
-	const want = "must be the limit's window in seconds, or its calendar unit"
+	const want = "must be the limit's window in seconds, or its calendar unit, or a duration such as 15m"
 	if len(raw) == 0 || string(raw) == "null" {
 		return "is missing: " + want
 	}
 
-	var unit string
-	if json.Unmarshal(raw, &unit) == nil {
-		var ok bool
-		if name.Period.Unit, ok = quota.ParseUnit(unit); !ok {
-			return want
-		}
-		return ""
+	var text string
+	if json.Unmarshal(raw, &text) != nil {
+		text = string(raw)
 	}
-
-	seconds, err := strconv.ParseUint(string(raw), 10, 32)
-	if err != nil || seconds == 0 {
+	window, ok := quantity.ParseWindow(text)
+	if !ok {
 		return want
 	}
-	name.ResetSeconds = uint32(seconds)
+
+	name.ResetSeconds = window.ResetSeconds
+	name.Period.Unit = window.Period.Unit
 	return ""
 }
 

@@ -123,5 +123,5 @@ var ParamHelp = map[string]string{
 	"top":            "how many of the busiest callers to list, up to 1,000",
 	"withoutSecrets": "`true` restores a backup without its secrets",
 	"withoutTopUps":  "`true` omits the consumer's `topUps` from the response",
-	"window":         "reports only limits with this window, given as a calendar unit or in seconds",
+	"window":         "reports only limits with this window, given as a calendar unit, a duration such as 24h, or in seconds",
 }

@@ -1,4 +1,4 @@
-// Package quantity spells amounts and windows for messages, reports and config files.
+// Package quantity spells amounts and windows for messages, reports and config files, and parses them for commands.
 //
 // The audit log doesn't use it, because its text is replicated state and cannot change between releases.
 package quantity

@@ -7,6 +7,7 @@ import (
 	"github.com/tollgate/tollgate/store/calendar"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/reader"
+	"github.com/tollgate/tollgate/store/quantity"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -197,9 +198,6 @@ func (p *parser) bucket(n *node, limit *config.Limit) {
 	}
 }
 
-// bareWindows lists the durations that need no number.
-var bareWindows = map[string]int64{"s": second, "second": second, "m": 60 * second, "min": 60 * second, "h": hour}
-
 // window reads the per and timeZone keys of a limit.
 func (p *parser) window(n *node) (seconds uint32, period *config.Period) {
 	per, zone := n.get("per"), n.get("timeZone")
@@ -214,7 +212,8 @@ func (p *parser) window(n *node) (seconds uint32, period *config.Period) {
 		return 0, period
 	}
 
-	millis, ok := bareWindows[per.text]
+	length, ok := quantity.BareWindow(per.text)
+	millis := length.Milliseconds()
 	if !ok {
 		millis, ok = parseQuantity(per.text, timeUnits)
 	}

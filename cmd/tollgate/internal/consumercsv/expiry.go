@@ -10,6 +10,7 @@ import (
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/quantity"
 )
 
 // An import can't extend an expiry, so a misread date can't be corrected by importing again. Whatever has more than one
@@ -136,7 +137,7 @@ func readExpiry(value string, order dateOrder) (expires, fault string) {
 		return "", ""
 	case slices.Contains(neverWords, strings.ToLower(value)) || strings.HasPrefix(value, "0000-00-00"):
 		return api.Never, ""
-	case duration.MatchString(value):
+	case duration.MatchString(quantity.Ungroup(value)):
 		return value, ""
 	case unixTime.MatchString(value):
 		seconds, _ := strconv.ParseInt(value[:10], 10, 64)
