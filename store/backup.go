@@ -9,16 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"math"
-	"path/filepath"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/errclass"
-	"github.com/tollgate/tollgate/store/log"
 	"github.com/tollgate/tollgate/store/usage"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -428,87 +425,4 @@ func (s *Store) RestoreUsage(b *Restorable) error {
 		}
 	}
 	return nil
-}
-
-// Recovery is the result of Recover.
-type Recovery struct {
-	log.Recovered
-	ClusterID string
-	// Generation is the cluster's new generation, which is at least 2.
-	Generation uint64
-	APIs       int
-}
-
-// Recoverable describes the data that Recover has found.
-type Recoverable struct {
-	log.Recovered
-	// Identity is the node's cluster identity; see Store.Identity.
-	Identity string
-}
-
-// Recover makes a stopped node the only voter in its cluster, for use when the quorum is permanently lost.
-// Everything in the node's log becomes committed, and entries that only other nodes had are lost. The cluster
-// starts a new generation, which rejects nodes from earlier ones.
-//
-// The confirm function is called before anything is modified, and can abort the recovery by returning an error.
-// It returns the other members to keep, which are nonvoters until they rejoin. The id argument is as in
-// log.Recover.
-func Recover(dir, id string, logger *slog.Logger, confirm func(Recoverable) ([]Server, error)) (r Recovery, err error) {
-	var stopped error
-	stays := map[string]bool{}
-	records, err := usage.Open(filepath.Join(dir, usageDir), logger) // recovery may apply entries for the first time
-	if err != nil {
-		return r, err
-	}
-	defer func() { err = errors.Join(err, records.Close()) }()
-
-	m := newMachine(func(string, uint64) {}, func(err error) { stopped = err })
-	m.usage = records
-	finish := func() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-
-		s := &m.state
-		s.level = max(s.level, Level3) // generations require Level3
-		s.quota.Upgrade(s.level.quotas())
-		s.generation = max(s.generation, 1) + 1
-
-		for id := range s.members {
-			if !stays[id] {
-				delete(s.members, id)
-				s.quota.Forget(id)
-				s.slots.Forget(id)
-			}
-		}
-
-		s.quota.SetMembers(len(s.members))
-		s.quota.LoseUnits(time.Now().UnixMilli())
-		r.ClusterID = s.clusterID
-		r.Generation = s.generation
-		r.APIs = len(s.catalog.Summaries())
-	}
-
-	r.Recovered, err = log.Recover(dir, id, m, logger, func(found log.Recovered) ([]Server, error) {
-		r.Recovered = found
-		id, err := found.Stable(keyClusterID)
-		if err != nil {
-			return nil, err
-		}
-		generation, err := readGeneration(&found)
-		if err != nil {
-			return nil, err
-		}
-
-		others, err := confirm(Recoverable{found, identityOf(string(id), generation)})
-		stays[found.ID] = true
-		for _, o := range others {
-			stays[o.ID] = true
-		}
-		return others, err
-	}, finish)
-
-	if stopped != nil {
-		err = stopped
-	}
-	return r, err
 }

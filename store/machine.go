@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/log"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 	"github.com/tollgate/tollgate/store/usage"
@@ -82,6 +83,8 @@ type machine struct {
 	expiring atomic.Pointer[func(catalog.ExpiringKey)]
 	// wants, if set, receives the counters that need units from other regions.
 	wants atomic.Pointer[func([]quota.Want)]
+	// dir is the data directory, for error messages.
+	dir string
 	// usage, if set, stores the usage records. It is set before the first entry is applied.
 	usage *usage.Files
 	// refunds holds the results of the latest refunds, oldest first, for the node that proposed them. It is guarded by mu.
@@ -166,8 +169,7 @@ func (m *machine) notifyRules(keys ...string) {
 	m.observer.RulesChanged(all, m.state.level.quotas())
 }
 
-// Apply implements log.Machine. It panics if a committed entry is corrupt, and stops the machine if the entry
-// comes from a newer release.
+// Apply implements log.Machine. It stops the machine if a committed entry is corrupt or comes from a newer release.
 func (m *machine) Apply(index, term uint64, payload []byte) any {
 	cmd, err := decode(payload)
 	var unknown *unknownLevelError
@@ -175,7 +177,7 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 		unknown.where = fmt.Sprintf("log entry %d", index)
 		m.stop(unknown)
 	} else if err != nil {
-		panic(fmt.Sprintf("raft log index %d, term %d: %v", index, term, err))
+		m.stop(log.DamagedEntry(m.dir, index, fmt.Errorf("term %d: %w", term, err)))
 	}
 
 	m.mu.Lock()

@@ -35,27 +35,24 @@ func persisted(t interface{ Fatalf(string, ...any) }, f *machine) []byte {
 	return sink.Bytes()
 }
 
-// TestUndecodableEntryPanics checks that a node that cannot decode a committed entry stops and reports its
+// TestUndecodableEntry checks that a node that cannot decode a committed entry stops and reports its
 // position, rather than diverging from the others.
-func TestUndecodableEntryPanics(t *testing.T) {
+func TestUndecodableEntry(t *testing.T) {
 	t.Parallel()
-	f := newMachine(func(string, uint64) {}, nil)
-	applied(t, f, 41, Command{Kind: KindInit, Time: 1, ClusterID: "c"})
-	_, before := f.digest()
 	for name, data := range map[string][]byte{"garbage": []byte("garbage"), "nothing": nil, "a newer version": {2, 1, 0, 0, 1, 'c'}} {
-		func() {
-			defer func() {
-				p, _ := recover().(string)
-				if !strings.Contains(p, "index 42") || !strings.Contains(p, "term 7") {
-					t.Errorf("%s: panic %q names neither index 42 nor term 7", name, p)
-				}
-			}()
-			f.Apply(42, 7, data)
-			t.Errorf("%s was applied", name)
-		}()
-	}
-	if index, after := f.digest(); index != 41 || after != before {
-		t.Error("an entry that cannot be read changed the state")
+		var reason string
+		f := newMachine(func(string, uint64) {}, func(err error) { reason = err.Error() })
+		applied(t, f, 41, Command{Kind: KindInit, Time: 1, ClusterID: "c"})
+		_, before := f.digest()
+
+		f.Apply(42, 7, data)
+		if !strings.Contains(reason, "raft.db is damaged: log entry 42: term 7") {
+			t.Errorf("%s: the machine stopped with %q", name, reason)
+		}
+		f.Apply(43, 7, (&Command{Kind: KindInit, Time: 2, ClusterID: "c"}).Append(nil))
+		if index, after := f.digest(); index != 41 || after != before {
+			t.Errorf("%s: the state has changed", name)
+		}
 	}
 }
 

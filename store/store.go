@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,7 +24,6 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/log"
 	"github.com/tollgate/tollgate/store/quota"
-	"github.com/tollgate/tollgate/store/usage"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -34,6 +32,9 @@ var keyClusterID = []byte("TollgateClusterID")
 
 // keyGeneration is the stable store key for the cluster's generation. It is unset in the first generation.
 var keyGeneration = []byte("TollgateClusterGeneration")
+
+// stableKeys lists this package's keys in the stable store.
+var stableKeys = [][]byte{keyClusterID, keyGeneration, keyRelease, keyBacklog}
 
 func readGeneration(l interface {
 	Stable(key []byte) ([]byte, error)
@@ -110,18 +111,19 @@ type Store struct {
 // Open opens or creates the replica in cfg.Dir. If the replica already belongs to a cluster, it starts taking
 // part in Raft.
 func Open(cfg Config) (*Store, error) {
-	cfg.Keys = [][]byte{keyClusterID, keyGeneration, keyRelease, keyBacklog}
+	cfg.Keys = stableKeys
 	l, err := log.Open(cfg)
 	if err != nil {
 		return nil, err
 	}
-	records, err := usage.Open(filepath.Join(cfg.Dir, usageDir), cfg.Logger)
+	records, err := openUsage(cfg.Dir, l.Contents(), cfg.Logger)
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 
 	s := &Store{Log: l, cfg: cfg, large: make(chan struct{}, 1)}
-	s.machine = newMachine(s.rememberClusterID, l.Fail)
+	s.machine = newMachine(s.rememberClusterID, l.Halt)
+	s.machine.dir = cfg.Dir
 	s.machine.usage = records
 
 	id, err := l.Stable(keyClusterID)

@@ -11,8 +11,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -53,8 +51,8 @@ type Config struct {
 	// Engine selects the storage engine. If it is empty, an existing log keeps its engine and a new one uses
 	// BoltDB.
 	Engine Engine
-	// Keys lists every key that the caller passes to SetStable, so that their values can migrate to another
-	// engine.
+	// Keys lists every key that the caller passes to SetStable, so that their values can be verified, and
+	// migrated to another engine.
 	Keys    [][]byte
 	Network Network
 	// Address is where other members can reach Network.
@@ -90,6 +88,9 @@ type Log struct {
 	fresh       bool
 	hadOthers   atomic.Bool
 
+	contents      Contents
+	snapshotFiles *snapshotFiles
+
 	db          engine
 	snapshots   *snapshots
 	recent      *tailCache
@@ -103,6 +104,9 @@ type Log struct {
 	fsm     fsm
 	stamps  *stamps
 	timings timings
+
+	stopOnce sync.Once
+	stopped  raft.Future // set by stopRaft
 
 	reloading sync.Mutex // held while raft's configuration is changed
 
@@ -124,10 +128,6 @@ func Open(cfg Config) (*Log, error) {
 	if cfg.bounds == (bounds{}) {
 		cfg.bounds = defaultBounds
 	}
-	db, err := openEngine(cfg.Dir, cfg.Engine, cfg.Keys, cfg.Logger)
-	if err != nil {
-		return nil, err
-	}
 
 	l := &Log{
 		cfg:     cfg,
@@ -142,6 +142,13 @@ func Open(cfg Config) (*Log, error) {
 		failed:      make(chan error, 1),
 	}
 	l.stamps = newStamps(cfg.Clock, l.clockOffset)
+
+	db, found, err := openVerified(cfg, l.Halt)
+	if err != nil {
+		return nil, err
+	}
+	l.contents = found.contents()
+	l.snapshotFiles = found.snapshots
 	l.db = &failStopEngine{engine: db, dir: cfg.Dir, fail: l.Fail}
 
 	if err := l.readDir(); err != nil {
@@ -152,14 +159,8 @@ func Open(cfg Config) (*Log, error) {
 
 // readDir loads the snapshots and the stable store.
 func (l *Log) readDir() error {
-	files, err := raft.NewFileSnapshotStoreWithLogger(l.cfg.Dir, retainedSnapshots, raftLogger(l.cfg.Logger))
-	if err == nil { // raft creates it world-readable
-		err = os.Chmod(filepath.Join(l.cfg.Dir, snapshotDir), 0o700)
-	}
-	if err == nil {
-		l.snapshots, err = newSnapshots(files, l.limitTrailingLogs)
-	}
-	if err != nil {
+	var err error
+	if l.snapshots, err = newSnapshots(l.snapshotFiles, l.limitTrailingLogs); err != nil {
 		return fmt.Errorf("snapshots: %w", err)
 	}
 
@@ -207,8 +208,9 @@ func (l *Log) Start(m Machine) error {
 		gates:   map[raft.ServerID]*gate{},
 	}
 
-	r, err := raft.NewRaft(l.raftConfig(logger), &l.fsm, l.recent, l.disk, l.snapshots, l.replication)
+	r, err := raft.NewRaft(l.raftConfig(logger), &l.fsm, raftEntries{l.recent, l}, l.disk, l.snapshots, l.replication)
 	if err != nil {
+		err = l.snapshotFiles.explain(err, &l.fsm)
 		return errors.Join(fmt.Errorf("starting raft: %w", err), l.replication.Close())
 	}
 	l.raft = r
@@ -239,7 +241,7 @@ func (l *Log) Close() error {
 		close(l.closed)
 		if l.raft != nil {
 			l.raft.DeregisterObserver(l.observer)
-			l.closeErr = errors.Join(l.raft.Shutdown().Error(), l.replication.Close())
+			l.closeErr = errors.Join(l.stopRaft().Error(), l.replication.Close())
 			l.replication.CloseStreams()
 		}
 
@@ -330,7 +332,7 @@ var _ io.Closer = (*Log)(nil)
 type Machine interface {
 	// Apply applies a committed entry that was written in the given term. Its effect must depend only on the
 	// state and the arguments, and it must not retain payload. On the proposing node, Proposal.Wait returns its
-	// result. If it cannot decode payload it must panic, or this replica would silently diverge.
+	// result. If it cannot decode payload it must apply nothing more, or this replica would silently diverge.
 	Apply(index, term uint64, payload []byte) any
 	// Snapshot captures the current state. It blocks Apply, so it must be fast even for a large state. The log
 	// calls WriteTo once, at some later time, concurrently with Apply.
@@ -347,6 +349,8 @@ type fsm struct {
 	applied Progress
 	// configured is the index of the latest committed membership, or 0 if that is unknown.
 	configured atomic.Uint64
+	// restoreErr is why the machine last rejected a snapshot. It may be read only while raft isn't running.
+	restoreErr error
 }
 
 // Apply implements raft.FSM.
@@ -368,6 +372,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	index, err := f.machine.Restore(r)
 	if err != nil {
+		f.restoreErr = err
 		return fmt.Errorf("snapshot: %w", err)
 	}
 	f.configured.Store(0) // snapshots do not contain it

@@ -151,6 +151,8 @@ type Recovered struct {
 	Before []Server
 	// Index and Term identify the latest entry, which the recovery keeps even if it was never committed.
 	Index, Term uint64
+	// Snapshot is the last index in the latest snapshot, or 0.
+	Snapshot uint64
 
 	stable raft.StableStore
 }
@@ -177,23 +179,22 @@ func (r recovering) Snapshot() io.WriterTo {
 // to abort. Once the machine has applied all entries, Recover calls finish, snapshots the machine and deletes
 // the log.
 //
-// The node's id may be empty, except for data from release 2b1396f, which does not store it.
+// The node's id may be empty, except for data from release 2b1396f, which does not store it. The keys are
+// as in Config.Keys.
 func Recover(
-	dir, id string, m Machine, logger *slog.Logger, prepare func(Recovered) ([]Server, error), finish func(),
+	dir, id string, keys [][]byte, m Machine, logger *slog.Logger,
+	prepare func(Recovered) ([]Server, error), finish func(),
 ) (found Recovered, err error) {
 	if hasBolt, hasWAL := enginesIn(dir); !hasBolt && !hasWAL {
 		return found, fmt.Errorf("%s contains no node data", dir)
 	}
-	db, err := openEngine(dir, "", nil, logger)
+	db, files, err := openVerified(Config{Dir: dir, Keys: keys, Logger: logger}, func(error) {})
 	if err != nil {
 		return found, err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
 
-	snaps, err := raft.NewFileSnapshotStoreWithLogger(dir, retainedSnapshots, raftLogger(logger))
-	if err != nil {
-		return found, fmt.Errorf("snapshots: %w", err)
-	}
+	snaps := files.snapshots
 	hasState, err := raft.HasExistingState(db, db, snaps)
 	if err != nil {
 		return found, fmt.Errorf("reading the log: %w", err)
@@ -214,7 +215,7 @@ func Recover(
 		return found, fmt.Errorf("the data belongs to node %s, not to %s", found.ID, id)
 	}
 
-	if err := found.read(db, snaps); err != nil {
+	if err := found.read(db, files); err != nil {
 		return found, err
 	}
 	others, err := prepare(found)
@@ -235,7 +236,7 @@ func Recover(
 
 	machine := &fsm{machine: recovering{m, finish}}
 	if err := raft.RecoverCluster(conf, machine, db, db, snaps, transport, members); err != nil {
-		return found, fmt.Errorf("recovering: %w", err)
+		return found, fmt.Errorf("recovering: %w", snaps.explain(err, machine))
 	}
 
 	// The node is now alone, but must remember that it once had peers.
@@ -243,39 +244,19 @@ func Recover(
 }
 
 // read loads the membership and the latest entry.
-func (r *Recovered) read(db engine, snaps raft.SnapshotStore) error {
-	var members raft.Configuration
-	list, err := snaps.List()
-	if err != nil {
-		return fmt.Errorf("snapshots: %w", err)
-	}
-	if len(list) > 0 {
-		members = list[0].Configuration
-		r.Index = list[0].Index
-		r.Term = list[0].Term
-	}
-
-	first, err := db.FirstIndex()
-	if err != nil {
-		return err
-	}
-	last, err := db.LastIndex()
-	if err != nil {
-		return err
-	}
-	for i := max(first, 1); i <= last && first > 0; i++ {
+func (r *Recovered) read(db engine, files *inspection) error {
+	r.Snapshot = files.snapshot.Index
+	r.Index = files.snapshot.Index
+	r.Term = files.snapshot.Term
+	if files.actual.Last > r.Index {
 		var entry raft.Log
-		if err := db.GetLog(i, &entry); err != nil {
-			return fmt.Errorf("reading entry %d of the log: %w", i, err)
+		if err := db.GetLog(files.actual.Last, &entry); err != nil {
+			return err
 		}
-		if entry.Index > r.Index {
-			r.Index, r.Term = entry.Index, entry.Term
-		}
-		if entry.Type == raft.LogConfiguration {
-			members = raft.DecodeConfiguration(entry.Data)
-		}
+		r.Index, r.Term = entry.Index, entry.Term
 	}
 
+	members := files.members
 	if r.ID == "" && len(members.Servers) == 1 {
 		r.ID = string(members.Servers[0].ID)
 	}

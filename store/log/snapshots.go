@@ -189,7 +189,7 @@ func (r *tailCache) entriesWithin(bytes int) (entries uint64) {
 	return entries
 }
 
-// watchBounds takes a snapshot whenever the log has grown past its bound.
+// watchBounds takes a snapshot whenever the log has grown past its bound, or the latest snapshot is damaged.
 func (l *Log) watchBounds() {
 	tick := time.NewTicker(boundsPoll)
 	defer tick.Stop()
@@ -202,12 +202,13 @@ func (l *Log) watchBounds() {
 		}
 
 		index, size := l.snapshots.latest()
-		if l.recent.bytesSince(index) < max(l.cfg.bounds.snapshot, int(size)) {
+		withinBound := l.recent.bytesSince(index) < max(l.cfg.bounds.snapshot, int(size))
+		if withinBound && !l.snapshotFiles.damaged.Load() {
 			continue
 		}
 		if err := l.Snapshot(); err != nil {
 			if l.raft.State() != raft.Shutdown {
-				l.cfg.Logger.Warn("the log has reached its size threshold, but the snapshot failed; retrying", "error", err)
+				l.cfg.Logger.Warn("a snapshot is due, but it failed; retrying", "error", err)
 			}
 			continue
 		}

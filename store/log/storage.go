@@ -58,15 +58,6 @@ type engine interface {
 // openEngine opens the log in dir with the requested engine, or with its current engine if none is requested.
 // If the two differ, it first migrates the log and the given stable store keys.
 func openEngine(dir string, want Engine, keys [][]byte, logger *slog.Logger) (engine, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("data directory: %w", err)
-	}
-	for _, leftover := range []string{boltFile + ".new", walDir + ".new", walDir + ".old"} { // left by an interrupted migration
-		if err := os.RemoveAll(filepath.Join(dir, leftover)); err != nil {
-			return nil, fmt.Errorf("data directory: %w", err)
-		}
-	}
-
 	hasBolt, hasWAL := enginesIn(dir)
 	want = cmp.Or(want, engineInUse(hasBolt, hasWAL))
 	switch {
@@ -89,6 +80,18 @@ func openEngine(dir string, want Engine, keys [][]byte, logger *slog.Logger) (en
 	return openBolt(filepath.Join(dir, boltFile))
 }
 
+// removeLeftovers removes what an interrupted migration or snapshot has left in dir. No other process may be
+// using the log. Call it before anything is written, because the leftovers may have filled the disk.
+func removeLeftovers(dir string, logger *slog.Logger) error {
+	removeUnfinished(filepath.Join(dir, snapshotDir), "", logger)
+	for _, leftover := range []string{boltFile + ".new", walDir + ".new", walDir + ".old"} {
+		if err := os.RemoveAll(filepath.Join(dir, leftover)); err != nil {
+			return fmt.Errorf("data directory: %w", err)
+		}
+	}
+	return nil
+}
+
 // enginesIn reports which engines have a log in dir. If both do, a migration was interrupted before its last
 // step, and the two logs are identical.
 func enginesIn(dir string) (hasBolt, hasWAL bool) {
@@ -97,8 +100,7 @@ func enginesIn(dir string) (hasBolt, hasWAL bool) {
 
 	file := filepath.Join(dir, boltFile)
 	if info, err = os.Stat(file); err == nil && info.Size() == int64(len(movedNote)) {
-		text, err := os.ReadFile(file)
-		return err != nil || string(text) != movedNote, hasWAL
+		return false, hasWAL // no database is this small, so the note may even be damaged
 	}
 	return !errors.Is(err, fs.ErrNotExist), hasWAL
 }
@@ -182,7 +184,7 @@ func copyLog(dst, src engine, keys [][]byte, to Engine, logger *slog.Logger) err
 		return err
 	}
 
-	for _, key := range [][]byte{[]byte(keyTerm), []byte("LastVoteTerm"), keyIncarnation} {
+	for _, key := range [][]byte{[]byte(keyTerm), []byte(keyVoteTerm), keyIncarnation} {
 		n, err := getUint64(src, key)
 		if err == nil && n > 0 {
 			err = dst.SetUint64(key, n)
@@ -192,7 +194,7 @@ func copyLog(dst, src engine, keys [][]byte, to Engine, logger *slog.Logger) err
 		}
 	}
 
-	for _, key := range append([][]byte{[]byte("LastVoteCand"), keyNodeID, keyHadOthers}, keys...) {
+	for _, key := range append([][]byte{[]byte(keyCandidate), keyNodeID, keyHadOthers}, keys...) {
 		v, err := get(src, key)
 		if err == nil && len(v) > 0 {
 			err = dst.Set(key, v)
@@ -218,6 +220,16 @@ func renameDurably(from, to string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
+// writeDurably writes data at an offset in a file, which it creates if necessary, and syncs the file.
+func writeDurably(path string, data []byte, offset int64) error {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteAt(data, offset)
+	return errors.Join(err, file.Sync(), file.Close())
+}
+
 // get reads a value from a stable store, returning nil if it is missing.
 func get(s raft.StableStore, key []byte) ([]byte, error) {
 	v, err := s.Get(key)
@@ -238,9 +250,6 @@ func getUint64(s raft.StableStore, key []byte) (uint64, error) {
 
 // openBolt opens a BoltDB log, creating it if necessary.
 func openBolt(path string) (engine, error) {
-	if err := checkNotTruncated(path); err != nil {
-		return nil, openError(path, err)
-	}
 	db, err := raftboltdb.New(raftboltdb.Options{
 		Path: path,
 		// By default bbolt writes its free list on every commit, but the list is cheap to rebuild at startup.
@@ -252,16 +261,12 @@ func openBolt(path string) (engine, error) {
 	return db, nil
 }
 
-// openWAL opens a WAL, creating it if necessary.
+// openWAL opens a WAL, creating it if necessary. It blocks while another process has it open, which verifyWAL detects.
 func openWAL(dir string, logger *slog.Logger) (engine, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
 
-	// This also keeps the WAL from blocking forever if another process has the file.
-	if err := checkNotTruncated(filepath.Join(dir, walMeta)); err != nil {
-		return nil, openError(dir, err)
-	}
 	w, err := wal.Open(dir, wal.WithSegmentSize(walSegment), wal.WithLogger(raftLogger(logger)))
 	if err != nil {
 		return nil, openError(dir, err)
@@ -270,32 +275,13 @@ func openWAL(dir string, logger *slog.Logger) (engine, error) {
 }
 
 func openError(path string, err error) error {
+	if err == nil || isDamage(err) {
+		return err
+	}
 	if errors.Is(err, bbolterrors.ErrTimeout) {
 		return fmt.Errorf("%s is in use by another process", path)
 	}
 	return fmt.Errorf("opening %s: %w", path, err)
-}
-
-// checkNotTruncated fails if a database is shorter than its header claims, for example because it was copied to
-// a full disk. bbolt would otherwise panic in another goroutine.
-func checkNotTruncated(path string) error {
-	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
-		return nil // the file is new, or opening it will report the error
-	}
-
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, ReadOnly: true})
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-
-	return db.View(func(tx *bbolt.Tx) error {
-		info, err := os.Stat(path)
-		if err == nil && info.Size() < tx.Size() {
-			err = fmt.Errorf("the file is truncated: it has %d bytes, but needs at least %d", info.Size(), tx.Size())
-		}
-		return err
-	})
 }
 
 // logBytes returns the total size of the log's files in dir.
@@ -311,8 +297,12 @@ func logBytes(dir string) (bytes int64) {
 	return bytes
 }
 
-// keyTerm is raft's key for the current term.
-const keyTerm = "CurrentTerm"
+// These are raft's keys for the current term and the latest vote.
+const (
+	keyTerm      = "CurrentTerm"
+	keyVoteTerm  = "LastVoteTerm"
+	keyCandidate = "LastVoteCand"
+)
 
 // failStopEngine is an engine that rejects all writes after one has failed, because the state on disk is then unknown.
 type failStopEngine struct {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -47,9 +48,12 @@ func TestDiverged(t *testing.T) {
 	}
 }
 
-// falsify edits a closed log to change a member's address.
+// falsify edits a closed log to change a member's address. It removes the checksums that would reveal the edit.
 func falsify(t *testing.T, path, member string) {
 	t.Helper()
+	if err := os.Remove(filepath.Join(filepath.Dir(path), "log.receipt")); err != nil {
+		t.Fatal(err)
+	}
 	db, err := raftboltdb.NewBoltStore(path)
 	if err != nil {
 		t.Fatal(err)
@@ -67,6 +71,7 @@ func falsify(t *testing.T, path, member string) {
 		}
 		if cmd, err := store.DecodeCommand(entry.Data); err == nil && cmd.Kind == store.KindMember && cmd.Member.ID == member {
 			entry.Data = bytes.Replace(entry.Data, []byte("127."), []byte("126."), 1)
+			entry.Extensions = nil
 			if err := db.StoreLog(&entry); err != nil {
 				t.Fatal(err)
 			}
