@@ -33,12 +33,13 @@ const (
 func (n *Node) openAdmin() (stopFunc, error) {
 	stopping := make(chan struct{})
 	cfg := admin.Config{
-		Control:  control{n},
-		Gatherer: n.registry,
-		Logger:   n.cfg.Logger,
-		Clock:    n.cfg.Clock,
-		Parse:    n.importOptions(),
-		Stopping: stopping,
+		Control:    control{n},
+		Gatherer:   n.registry,
+		Registerer: n.registry,
+		Logger:     n.cfg.Logger,
+		Clock:      n.cfg.Clock,
+		Parse:      n.importOptions(),
+		Stopping:   stopping,
 	}
 	if n.secrets.tokens.Load() != nil {
 		cfg.Tokens = n.secrets.tokens.Load

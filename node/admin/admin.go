@@ -14,6 +14,7 @@ import (
 
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/memory"
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
@@ -45,6 +46,8 @@ type Config struct {
 	Peer func(*tls.ConnectionState) (id string, err error)
 	// Gatherer supplies /metrics. If it is nil, the route is disabled.
 	Gatherer prometheus.Gatherer
+	// Registerer receives the admin API's own metrics. It is optional.
+	Registerer prometheus.Registerer
 	// Logger records each change and each rejected caller. It is optional.
 	Logger *slog.Logger
 	// Timeout covers both reading a request and executing it. JoinTimeout takes its place for join requests.
@@ -57,6 +60,8 @@ type Config struct {
 	Clock func() time.Time
 	// Parse is the base set of options for parsing specs. Each request adds its own, such as the backend.
 	Parse reader.Options
+	// SpareMemory returns the number of bytes that one request may use. It defaults to memory.Spare.
+	SpareMemory func() int64
 }
 
 // server handles admin requests on top of a Control.
@@ -67,6 +72,10 @@ type server struct {
 	mux          *http.ServeMux
 	authFailures *authFailures
 	parsed       parseCache
+
+	memory            *memory.Budget
+	listings, reports queue
+	overloads         prometheus.Counter
 }
 
 // New returns the handler for the admin listener. It is safe for concurrent use.
@@ -83,8 +92,26 @@ func New(cfg Config) http.Handler {
 	if cfg.JoinTimeout == 0 {
 		cfg.JoinTimeout = DefaultJoinTimeout
 	}
+	if cfg.SpareMemory == nil {
+		cfg.SpareMemory = memory.Spare
+	}
 
-	s := &server{Config: cfg, unfiltered: cfg.Control, mux: http.NewServeMux(), authFailures: newAuthFailures(cfg.Logger)}
+	s := &server{
+		Config:       cfg,
+		unfiltered:   cfg.Control,
+		mux:          http.NewServeMux(),
+		authFailures: newAuthFailures(cfg.Logger),
+		memory:       memory.NewBudget(cfg.SpareMemory),
+		listings:     make(queue, maxListings),
+		reports:      make(queue, maxReports),
+		overloads: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "tollgate_admin_overloads_total",
+			Help: "Admin requests that needed more memory than the node could spare, or timed out behind other large ones.",
+		}),
+	}
+	if cfg.Registerer != nil {
+		cfg.Registerer.MustRegister(s.overloads)
+	}
 	s.Control = scopedControl{node: cfg.Control}
 	s.mount()
 	return s

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"strconv"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/memory"
 	"github.com/tollgate/tollgate/node/admin/review"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
@@ -78,13 +78,16 @@ func (s *server) getAPI(r *request) (any, error) {
 
 // export responds with a revision's spec.
 func (s *server) export(r *request, key string, rev catalog.Revision) (any, error) {
+	if err := r.queueToReread(rev); err != nil {
+		return nil, err
+	}
 	stored, err := storedDocument(key, rev)
 	if err != nil {
 		return nil, err
 	}
 	export := formats.Export
 	asYAML := wantsYAML(r.Header, stored)
-	if asYAML {
+	if asYAML && r.reserve(memory.ToExportYAML(stored)) == nil { // otherwise JSON has to do, which is valid YAML
 		export = formats.ExportYAML
 	}
 
@@ -198,6 +201,9 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 		cond = catalog.Precondition{Serials: []uint64{entry.Draft.Serial}}
 	}
 
+	if err := r.queueToReread(rev, entry.Draft, entry.Deployed); err != nil {
+		return nil, err
+	}
 	doc := s.reread(rev)
 	if err := s.checkDeploy(doc, entry.Deployed); err != nil {
 		return nil, err
@@ -235,7 +241,7 @@ func (s *server) deployWarnings(
 	}
 
 	change := review.Change{Document: doc, Limits: rev.Limits, Live: entry.Deployed, Deploy: true}
-	reviewer := s.reviewer(r, s.liveNeighbors(r.Context()))
+	reviewer := s.reviewer(r, s.liveNeighbors(r))
 	warnings := slices.Concat(doc.Warnings, reviewer.Warnings(r.Context(), change))
 	if rev.Number == entry.Draft.Number {
 		return warnings
@@ -262,14 +268,15 @@ func (s *server) reviewer(r *request, neighbors *review.Neighbors) *review.Revie
 }
 
 // liveNeighbors returns the neighbors for the deploy of a single document.
-func (s *server) liveNeighbors(ctx context.Context) *review.Neighbors {
+func (s *server) liveNeighbors(r *request) *review.Neighbors {
+	ctx := r.Context()
 	list := func() []catalog.Summary {
 		all, _ := s.Control.APIs(ctx)
 		return all
 	}
 	lookUp := func(key string) (catalog.Entry, bool) {
 		entry, err := s.Control.API(ctx, key)
-		return entry, err == nil
+		return entry, err == nil && r.queueToReread(*effectiveRevision(&entry)) == nil
 	}
 	return review.NewNeighbors(list, lookUp)
 }
@@ -345,6 +352,9 @@ func (s *server) cloneAPI(r *request) (any, error) {
 		return nil, rejection(http.StatusUnprocessableEntity,
 			"a rate limit service config cannot be cloned, because it contains its domain: "+
 				"change the domain in the file and import it")
+	}
+	if err := r.queueToReread(entry.Draft); err != nil {
+		return nil, err
 	}
 	stored, err := storedDocument(entry.Key, entry.Draft)
 	if err != nil {

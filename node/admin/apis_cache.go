@@ -7,27 +7,29 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/node/admin/memory"
 	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // parseCacheTTL is how long a dry run's result stays cached.
 const parseCacheTTL = time.Minute
 
+// parseCacheBytes limits the memory of the cached specs. It is enough for one of the maximum size.
+const parseCacheBytes = 64 << 20
+
 // parseCache caches the specs parsed by recent dry runs. `apply` and the console import each spec right after its
-// dry run, and parsing a large one twice costs seconds and hundreds of megabytes. The cache holds at most
-// MaxDocumentBytes of specs, measured by their source size. It is safe for concurrent use.
+// dry run, and parsing a large one twice costs seconds and hundreds of megabytes. It is safe for concurrent use.
 type parseCache struct {
 	mu    sync.Mutex
 	bySum map[[sha256.Size]byte]*cachedSpec
 	order list.List // of *cachedSpec, oldest first
-	size  int
+	size  int64
 }
 
 // cachedSpec is a cached, parsed spec.
 type cachedSpec struct {
 	sum  [sha256.Size]byte
-	size int
+	size int64
 	doc  *reader.Document
 	// dependsOnDraft is set if doc includes secrets from the draft with this serial.
 	dependsOnDraft bool
@@ -52,7 +54,7 @@ func (c *parseCache) put(spec *cachedSpec) {
 	spec.expiry = time.AfterFunc(parseCacheTTL, func() { c.take(spec.sum) })
 	c.size += spec.size
 
-	for c.size > config.MaxDocumentBytes {
+	for c.size > parseCacheBytes {
 		c.remove(c.order.Front().Value.(*cachedSpec).sum)
 	}
 }
@@ -87,11 +89,11 @@ func (im *importAttempt) cacheKey(raw []byte) (sum [sha256.Size]byte) {
 }
 
 // cacheDocument caches the spec if this request is a dry run.
-func (im *importAttempt) cacheDocument(sum [sha256.Size]byte, raw []byte, doc *reader.Document) {
+func (im *importAttempt) cacheDocument(sum [sha256.Size]byte, doc *reader.Document) {
 	if im.r.query.is("dryRun") {
 		im.s.parsed.put(&cachedSpec{
 			sum:            sum,
-			size:           len(raw),
+			size:           memory.ToKeep(doc),
 			doc:            doc,
 			dependsOnDraft: im.dependsOnDraft,
 			serial:         im.entry.Draft.Serial,

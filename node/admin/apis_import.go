@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/memory"
 	"github.com/tollgate/tollgate/node/admin/review"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
@@ -172,7 +173,7 @@ func (im *importAttempt) checkContents(doc *reader.Document) ([]config.Problem, 
 	}
 	warnings = append(warnings, aboutUnits...)
 
-	warnings = append(warnings, im.warnings(doc, deploy, s.liveNeighbors(r.Context()))...)
+	warnings = append(warnings, im.warnings(doc, deploy, s.liveNeighbors(r))...)
 	if !deploy || r.query.is("dryRun") {
 		warnings = append(warnings, s.conflictWarnings(r, doc)...)
 	}
@@ -300,8 +301,8 @@ func (im *importAttempt) compare(doc *reader.Document, into *api.Saved) error {
 func (im *importAttempt) parse(raw []byte) (*reader.Document, error) {
 	sum := im.cacheKey(raw)
 	if doc := im.cachedDocument(sum); doc != nil {
-		im.cacheDocument(sum, raw, doc)
-		return doc, nil
+		im.cacheDocument(sum, doc)
+		return doc, im.r.memory.Queue(im.r.Context(), memory.ToParse(string(doc.JSON)))
 	}
 
 	opts := im.s.Parse
@@ -320,7 +321,7 @@ func (im *importAttempt) parse(raw []byte) (*reader.Document, error) {
 	err := opts.SetBackends(q.all("endpointServer"))
 	var doc *reader.Document
 	if err == nil {
-		doc, err = formats.Parse(raw, opts)
+		doc, err = im.r.parseDocument(raw, opts)
 	}
 
 	problems, err := addProblems(nil, err)
@@ -331,7 +332,7 @@ func (im *importAttempt) parse(raw []byte) (*reader.Document, error) {
 		return nil, im.err
 	case problems == nil:
 		doc.Warnings = slices.Clip(doc.Warnings) // each request appends to the cached slice
-		im.cacheDocument(sum, raw, doc)
+		im.cacheDocument(sum, doc)
 		return doc, nil
 	case !source.Readable(raw):
 		return nil, rejection(http.StatusBadRequest, "%s", problems[0].Message)
@@ -354,6 +355,9 @@ func (im *importAttempt) loadExisting(key string) {
 
 	if errors.Is(im.err, ErrNotFound) {
 		im.entry, im.err = catalog.Entry{}, nil
+	}
+	if im.err == nil {
+		im.err = im.r.queueToReread(im.entry.Draft, im.entry.Deployed)
 	}
 	if im.err == nil {
 		im.stored, im.err = storedDocument(key, im.entry.Draft)

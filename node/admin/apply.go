@@ -13,6 +13,7 @@ import (
 
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/memory"
 	"github.com/tollgate/tollgate/node/admin/review"
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store"
@@ -55,7 +56,9 @@ func (s *server) apply(r *request) (any, error) {
 		}
 	}
 
+	forBody := r.memory.Bytes()
 	for range maxSaveTries {
+		r.memory.Release(r.memory.Bytes() - forBody)
 		a := &applyAttempt{s: s, r: r, owed: map[string][]config.Problem{}}
 		response, err := a.run(body, note)
 		if !errors.Is(err, errOutdated) {
@@ -63,34 +66,6 @@ func (s *server) apply(r *request) (any, error) {
 		}
 	}
 	return nil, rejection(http.StatusConflict, "the APIs are being changed concurrently, so nothing was changed; try again")
-}
-
-// applyBody reads and validates the body of an apply.
-func (r *request) applyBody() (body api.Apply, err error) {
-	raw, err := r.read(api.MaxApplyBytes)
-	if err != nil {
-		return body, err
-	}
-
-	dec := json.NewDecoder(bytes.NewReader(raw))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&body); err != nil || dec.More() {
-		return body, rejection(http.StatusBadRequest,
-			`the body must be JSON such as {"documents": [{"content": "BASE64"}], "delete": ["old"]}: %v`,
-			cmp.Or(err, errors.New("more follows the object")))
-	}
-
-	var problems []config.Problem
-	for i, key := range body.Delete {
-		if !keyPattern.MatchString(key) {
-			path := fmt.Sprintf("$.delete[%d]", i)
-			problems = append(problems, problemf(path, "must be the name of an API or product, %s", keyForm))
-		}
-	}
-	if problems != nil {
-		return body, invalidInput("the apply request", problems)
-	}
-	return body, nil
 }
 
 // applyAttempt is the state of one attempt at an apply.
@@ -110,6 +85,13 @@ type applyAttempt struct {
 	// declared maps the names of the documents to their positions.
 	declared map[string]int
 	rejected []api.ApplyRejection
+	// problems counts the problems of the rejected documents.
+	problems int
+}
+
+// hasListedEnough reports whether the response is so long that the remaining documents need not be checked.
+func (a *applyAttempt) hasListedEnough() bool {
+	return len(a.rejected) >= maxListed || a.problems >= 10*maxListed
 }
 
 // appliedDocument is a valid document of an apply.
@@ -142,7 +124,14 @@ func (a *applyAttempt) run(body api.Apply, note string) (*api.Applied, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		a.rejectDocumentOnError(i, a.addDocument(i, d))
+		err := a.addDocument(i, d)
+		if lacksMemory(err) {
+			return nil, err
+		}
+		a.rejectDocumentOnError(i, err)
+		if a.hasListedEnough() {
+			break
+		}
 	}
 	if a.rejected != nil { // the resulting state is unknown, and so is what to prune
 		return nil, a.failure()
@@ -194,7 +183,7 @@ func (a *applyAttempt) addDocument(position int, from api.ApplyDocument) error {
 			len(from.Content), config.MaxDocumentBytes)
 	}
 
-	im := &importAttempt{s: a.s, r: a.r, files: storableFiles(from.Files), from: a.before}
+	im := &importAttempt{s: a.s, r: a.r, files: from.Files, from: a.before}
 	doc, err := im.parse(from.Content)
 	if err != nil {
 		return err
@@ -215,6 +204,11 @@ func (a *applyAttempt) addDocument(position int, from api.ApplyDocument) error {
 	a.declared[key] = position
 	im.loadExisting(key)
 	if err := cmp.Or(im.err, im.checkKind(doc), a.s.checkDeploy(doc, im.entry.Deployed)); err != nil {
+		return err
+	}
+
+	// The attempt keeps the document, the draft that it replaces, and either their diff or the change for the log.
+	if err := a.r.reserve(2 * (memory.ToKeep(doc) + int64(len(im.stored)))); err != nil {
 		return err
 	}
 
@@ -394,7 +388,7 @@ func (a *applyAttempt) describe(after *catalog.State) (*api.Applied, error) {
 	list := func() []catalog.Summary { return scope.summaries(after.Summaries()) }
 	lookUp := func(key string) (catalog.Entry, bool) {
 		entry, ok := after.Entry(key)
-		return entry, ok && scope.Includes(key)
+		return entry, ok && scope.Includes(key) && a.r.queueToReread(*effectiveRevision(&entry)) == nil
 	}
 	neighbors := review.NewNeighbors(list, lookUp, a.parsedDocuments()...)
 
@@ -418,7 +412,7 @@ func (a *applyAttempt) describe(after *catalog.State) (*api.Applied, error) {
 			}
 		}
 	}
-	return response, nil
+	return response, a.r.Context().Err() // after a timeout, warnings may be missing
 }
 
 // rejectOnError records why the change to an API or product is rejected, unless err is nil.
@@ -433,7 +427,9 @@ func (a *applyAttempt) rejectOnError(key string, err error) {
 // rejectDocumentOnError records why a document is rejected, unless err is nil.
 func (a *applyAttempt) rejectDocumentOnError(position int, err error) {
 	if err != nil {
-		a.rejected = append(a.rejected, a.rejectionOf(err, &position, ""))
+		rejected := a.rejectionOf(err, &position, "")
+		a.rejected = append(a.rejected, rejected)
+		a.problems += len(rejected.Problems)
 	}
 }
 
@@ -466,6 +462,10 @@ func (a *applyAttempt) failure() error {
 
 	summary := rejection(main.Status, "nothing was changed, because %d of the changes cannot be made: %s",
 		len(a.rejected), main.Message)
+	if a.hasListedEnough() {
+		summary = rejection(main.Status, "nothing was changed, because at least %d of the changes cannot be made: %s",
+			len(a.rejected), main.Message)
+	}
 	summary.Details = main.Problems
 	return &applyError{summary, a.rejected}
 }

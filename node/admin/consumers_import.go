@@ -33,6 +33,9 @@ func (s *server) importConsumers(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := r.reserve(memoryToImport(raw)); err != nil {
+		return nil, err
+	}
 
 	policy := &catalog.KeyPolicy{Now: s.Clock()}
 	list, problems, err := readImport(raw, policy.Now)
@@ -290,6 +293,17 @@ type importReader struct {
 	cleared      map[string]bool
 	now          time.Time
 	keepExpiries bool
+}
+
+// memoryToImport estimates the memory for decoding, planning and applying an import.
+func memoryToImport(raw []byte) int64 {
+	const perConsumer, perField = 600, 64
+
+	consumers := longestList(raw)
+	if consumers > api.MaxImportConsumers { // readImport rejects it
+		return 0
+	}
+	return perConsumer*int64(consumers) + perField*int64(bytes.Count(raw, []byte(":")))
 }
 
 // longestList returns the length of the longest list among the fields of a JSON object, without decoding or

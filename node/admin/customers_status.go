@@ -45,6 +45,9 @@ func (s *server) getConsumerStatus(r *request) (any, error) {
 
 	owner := live.API(key)
 	if owner == nil { // consumers can be set up before the first deploy
+		if err := r.queueToReread(entry.Draft); err != nil {
+			return nil, err
+		}
 		draft := s.reread(entry.Draft)
 		if draft == nil {
 			return out, nil

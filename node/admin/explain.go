@@ -87,7 +87,7 @@ func parseHeaders(raw json.RawMessage) (map[string]string, []config.Problem) {
 	seen := map[string]string{} // lowercase name to first spelling
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	_, _ = dec.Token() // the {
-	for dec.More() {
+	for dec.More() && len(problems) < maxListed {
 		token, _ := dec.Token()
 		name, _ := token.(string)
 		var value json.RawMessage

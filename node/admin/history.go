@@ -104,6 +104,9 @@ func (s *server) diffRevisions(r *request, entry *catalog.Entry) (any, error) {
 		return nil, notFound("API %q is not deployed: use ?from= to choose the revision to compare with", entry.Key)
 	}
 
+	if err := r.queueToReread(from.Revision, to.Revision); err != nil {
+		return nil, err
+	}
 	diff, err := compareRevisions(entry.Key, to.Revision, from.Revision)
 	if err != nil {
 		return nil, err
@@ -152,6 +155,9 @@ func (s *server) diffAPI(r *request) (any, error) {
 	}
 	if r.query["from"] != "" || r.query["to"] != "" {
 		return s.diffRevisions(r, &entry)
+	}
+	if err := r.queueToReread(entry.Draft, entry.Deployed); err != nil {
+		return nil, err
 	}
 	return diffDraft(entry)
 }

@@ -4,14 +4,12 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"io"
 	"maps"
 	"mime"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/tollgate/tollgate/node/admin/describe"
 	"github.com/tollgate/tollgate/store/config"
@@ -20,33 +18,8 @@ import (
 // maxCommandBytes caps the body of a simple command.
 const maxCommandBytes = 4 << 10
 
-// read returns the request body, which may be at most limit bytes.
-func (r *request) read(limit int64) ([]byte, error) {
-	if err := checkContentType(r.Header); err != nil {
-		return nil, err
-	}
-
-	// If the ResponseWriter does not support deadlines, the server's own timeouts apply.
-	control := http.NewResponseController(r.w)
-	if control.SetReadDeadline(r.deadline) == nil {
-		// Clear the deadline afterwards. If it expired while the handler was still running, the server would
-		// treat that as a client disconnect.
-		defer func() { _ = control.SetReadDeadline(time.Time{}) }()
-	}
-
-	raw, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, limit))
-	var tooLarge *http.MaxBytesError
-	switch {
-	case errors.As(err, &tooLarge) && r.ContentLength > limit:
-		return nil, rejection(http.StatusRequestEntityTooLarge, "the body has %d bytes, but this route accepts at most %d",
-			r.ContentLength, limit)
-	case errors.As(err, &tooLarge):
-		return nil, rejection(http.StatusRequestEntityTooLarge, "the body exceeds this route's limit of %d bytes", limit)
-	case err != nil:
-		return nil, rejection(http.StatusBadRequest, "the request body is incomplete: %v", err)
-	}
-	return raw, nil
-}
+// memoryPerCommandByte allows for a command that consists of nothing but invalid fields.
+const memoryPerCommandByte = 32
 
 // checkContentType accepts only JSON and YAML. In particular it rejects the types that an HTML form can send,
 // since any web page could submit such a form here.
@@ -113,6 +86,9 @@ func (r *request) object(limit int64, fields ...field) (problems []config.Proble
 	if err != nil || len(bytes.TrimSpace(raw)) == 0 {
 		return nil, err
 	}
+	if err := r.reserve(memoryPerCommandByte * int64(len(raw))); err != nil {
+		return nil, err
+	}
 	if err := checkJSON(raw); err != nil {
 		return nil, err
 	}
@@ -134,7 +110,7 @@ func decode(raw []byte, fields []field) []config.Problem {
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	_, _ = dec.Token() // the {
 	seen := map[string]bool{}
-	for dec.More() {
+	for dec.More() && len(problems) < maxListed {
 		token, _ := dec.Token()
 		name, _ := token.(string)
 		var value json.RawMessage

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/admin/describe"
+	"github.com/tollgate/tollgate/node/admin/memory"
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/config"
@@ -128,6 +129,11 @@ func rejectionOf(r *http.Request, err error) *apierror.Error {
 		return rejection(http.StatusConflict, "%s", rejected.Message)
 	case errors.As(err, &rejected):
 		return rejection(http.StatusUnprocessableEntity, "%s", rejected.Message)
+
+	case errors.Is(err, memory.ErrBusy):
+		return rejection(http.StatusServiceUnavailable, "%s", err.Error())
+	case lacksMemory(err):
+		return rejection(http.StatusRequestEntityTooLarge, "%s", err.Error())
 
 	case errors.Is(err, ErrNotFound), errors.Is(err, ErrNoMember):
 		return rejection(http.StatusNotFound, "%s", err.Error())

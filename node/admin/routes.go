@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/memory"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -25,6 +26,8 @@ type route struct {
 	creates bool
 	params  params
 	timeout time.Duration
+	// queue, if set, limits how many requests run at once, because their memory grows with the stored data.
+	queue queue
 	// help is a sentence for docs/reference/admin-api.md.
 	help string
 	// do handles the request and returns the response body.
@@ -40,6 +43,11 @@ type request struct {
 	// deadline is when the route times out. It is also applied to reading the body, which a context cannot
 	// interrupt.
 	deadline time.Time
+	memory   *memory.Reservation
+	// unread is set if the handler has stopped before the end of the body.
+	unread bool
+	// turn, if set, is the queue in which the request occupies a slot.
+	turn queue
 }
 
 // routes returns the routing table. GET routes also serve HEAD, and a zero timeout means Config.Timeout.
@@ -284,6 +292,7 @@ func (s *server) routes() []route {
 			role:   RoleRead,
 			scope:  byHandler,
 			params: params{"search": text, "limit": text},
+			queue:  s.listings,
 			do:     s.searchConsumers,
 			help: "Searches the consumers of all APIs and products. " +
 				"Returns the best 50 `consumers` unless you set a `limit`, each with its `domain`, " +
@@ -295,6 +304,7 @@ func (s *server) routes() []route {
 			role:   RoleRead,
 			scope:  byPath,
 			params: params{"after": text, "limit": text, "search": text, "plan": text, "label": text, "suspended": boolean},
+			queue:  s.listings,
 			do:     s.listConsumers,
 			help:   "Lists the consumers of an API or product.",
 		},
@@ -420,6 +430,7 @@ func (s *server) routes() []route {
 			role:   RoleRead,
 			scope:  byPath,
 			params: params{"after": text, "limit": text, "lost": boolean},
+			queue:  s.listings,
 			do:     s.listBalances,
 			help: "Lists the `balances` of a product's consumers, without their top-ups. " +
 				"If the response has `next`, pass it as `after` to get the next page.",
@@ -455,6 +466,7 @@ func (s *server) routes() []route {
 			path:   api.DomainsPath + "/{key}/statement",
 			role:   RoleRead,
 			scope:  byPath,
+			queue:  s.reports,
 			do:     s.getStatement,
 			params: params{
 				"month": text, "window": text, "search": text, "sort": text,
@@ -518,6 +530,7 @@ func (s *server) routes() []route {
 			path:   api.UsagePath,
 			role:   RoleRead,
 			scope:  byHandler,
+			queue:  s.reports,
 			do:     s.getUsage,
 			params: params{
 				"domain": text, "month": text, "from": text, "to": text, "timeZone": text,
@@ -532,6 +545,7 @@ func (s *server) routes() []route {
 			role:   RoleRead,
 			scope:  byPath,
 			params: params{"from": text, "to": text, "step": text, "endpoint": text},
+			queue:  s.listings,
 			do:     s.getStats,
 			help:   "Returns [request statistics](#statistics) across all nodes.",
 		},
@@ -541,6 +555,7 @@ func (s *server) routes() []route {
 			role:   RoleRead,
 			scope:  byPath,
 			params: params{"caller": text, "from": text, "to": text},
+			queue:  s.listings,
 			do:     s.getRejections,
 			help: "Returns the [rejections](../operations/troubleshooting.md#why-was-a-customer-rejected) of the " +
 				"consumer named by `caller` across all nodes, as `minutes` with a `time`, `api`, `code`, `reason`, " +
@@ -567,6 +582,7 @@ func (s *server) routes() []route {
 			role:   RoleRead,
 			scope:  byHandler,
 			params: params{"limit": text, "consumer": text},
+			queue:  s.listings,
 			do:     s.getAudit,
 			help: "Returns the audit log, latest change first. " +
 				"An entry's `changes` have the `old` and `new` values of a consumer's plan, labels and suspension, " +

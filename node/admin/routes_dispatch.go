@@ -14,6 +14,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/admin/console"
+	"github.com/tollgate/tollgate/node/admin/memory"
 )
 
 // apisPath is an alias of api.DomainsPath, and the spelling that the docs show. Our own clients keep sending
@@ -89,17 +90,54 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, rt route) {
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
-	req := &request{Request: r.WithContext(ctx), w: w, deadline: deadline}
+	req := &request{Request: r.WithContext(ctx), w: w, deadline: deadline, memory: s.memory.Begin()}
+	defer req.finish()
+	w = pacedWriter{w, req.memory}
 
 	response, err := s.do(req, rt)
 	if err != nil && !time.Now().Before(deadline) {
 		err = blameTimeout(err)
 	}
-	if err != nil {
-		s.reject(w, r, err)
-		return
+	if lacksMemory(err) {
+		s.overloads.Inc()
 	}
-	s.respond(w, r, response)
+
+	switch {
+	case err == nil:
+		s.respond(w, r, response)
+	case req.unread && r.ProtoMajor == 1:
+		s.rejectUnread(w, r, err)
+	default:
+		s.reject(w, r, err)
+	}
+}
+
+// queue has one slot for each request that may run at a time.
+type queue chan struct{}
+
+// The number of listings and of usage reports that may run at a time.
+const (
+	maxListings = 8
+	maxReports  = 2
+)
+
+// enter waits for a slot, which the request occupies until its response has been sent.
+func (r *request) enter(q queue) error {
+	select {
+	case q <- struct{}{}:
+		r.turn = q
+		return nil
+	case <-r.Context().Done():
+		return memory.ErrBusy
+	}
+}
+
+// finish frees the request's memory and its slot.
+func (r *request) finish() {
+	r.memory.Shrink(0)
+	if r.turn != nil {
+		<-r.turn
+	}
 }
 
 // do authorizes a request, parses its query and preconditions, and calls the handler.
@@ -127,6 +165,12 @@ func (s *server) do(r *request, rt route) (_ any, err error) {
 		}
 	case !isReadOnly(r.Request):
 		if err := rejectPrecondition(r.Header); err != nil {
+			return nil, err
+		}
+	}
+
+	if rt.queue != nil {
+		if err := r.enter(rt.queue); err != nil {
 			return nil, err
 		}
 	}

@@ -73,6 +73,9 @@ type entry struct {
 // Parsing a Document's JSON, or its Export with secrets, yields an equal Document.
 func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	file, err := source.ReadNative(raw)
+	if err == nil && opts.Converted != nil {
+		err = opts.Converted(file.JSON)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -121,6 +121,7 @@ func (p *Parser) Missing(v source.Value, name, want string) {
 	for _, m := range v.Fields() {
 		if m.Key != name && spelling.Nearest(m.Key, []string{name}) != "" {
 			want += "; is " + Quoted(m.Key) + " a misspelling?"
+			break
 		}
 	}
 	p.Problems.Add(v.At, v.Path.Field(name), "is missing: must be "+want)

@@ -75,6 +75,8 @@ type Options struct {
 	Stored func(key string) []byte
 	// KeepPlaceholders accepts config.SecretPlaceholder as a secret. The result must not be deployed.
 	KeepPlaceholders bool
+	// Converted receives the document as compact JSON, before anything else reads it. Parse returns its error unchanged.
+	Converted func(text string) error
 	// Pattern performs additional validation of an endpoint's path pattern. An error becomes a problem.
 	Pattern func(pattern string) error
 	// Endpoints returns a warning for each endpoint that requests would not reach as intended, and "" for the

@@ -238,12 +238,7 @@ func (y *yamlReader) pairs(n *yaml.Node, depth int) ([]yamlPair, error) {
 				return nil, err
 			}
 			y.steps += len(merged)
-			for _, pair := range merged {
-				if !seen[pair.key] {
-					seen[pair.key] = true
-					list = append(list, pair)
-				}
-			}
+			list = appendUnseen(list, merged, seen)
 			continue
 		}
 
@@ -270,16 +265,28 @@ func (y *yamlReader) merged(n *yaml.Node, depth int) ([]yamlPair, error) {
 		return y.pairs(n, depth)
 	case yaml.SequenceNode:
 		var list []yamlPair
+		seen := map[string]bool{} // a short list of aliases can repeat millions of fields
 		for _, item := range n.Content {
 			pairs, err := y.merged(item, depth+1)
 			if err != nil {
 				return nil, err
 			}
-			list = append(list, pairs...)
+			list = appendUnseen(list, pairs, seen)
 		}
 		return list, nil
 	}
 	return nil, RootProblem("not YAML: line %d: a merge key << takes a mapping or a list of them", n.Line)
+}
+
+// appendUnseen appends the fields whose keys have not been seen yet.
+func appendUnseen(list, more []yamlPair, seen map[string]bool) []yamlPair {
+	for _, pair := range more {
+		if !seen[pair.key] {
+			seen[pair.key] = true
+			list = append(list, pair)
+		}
+	}
+	return list
 }
 
 func isMerge(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!merge" }

@@ -32,6 +32,9 @@ const (
 // Parsing a Document's JSON, or its Export with secrets, yields an equal Document.
 func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	text, isYAML, err := source.ReadText(raw)
+	if err == nil && opts.Converted != nil {
+		err = opts.Converted(text)
+	}
 	if err != nil {
 		return nil, err
 	}
