@@ -99,6 +99,14 @@ func CheckDeletable(list []quota.Balance) error {
 	return nil
 }
 
+// balancesToDelete returns a product's balances for deleteBalances, or only the one that prevents their deletion.
+func (s *state) balancesToDelete(product string) []quota.Balance {
+	if funded := s.quota.FirstFunded(product, 0); funded != nil {
+		return funded
+	}
+	return s.quota.Balances(product)
+}
+
 // deleteBalances calls remove, which deletes the owners of the balances, and then forgets the balances. It does neither if
 // one of them has free or reserved units.
 func (s *state) deleteBalances(list []quota.Balance, remove func() error) error {
@@ -134,7 +142,7 @@ func (s *state) applyConsumer(c *catalog.ConsumerCommand) error {
 func (s *state) applyCatalog(c *catalog.Command, now int64) (res catalog.Result, err error) {
 	var deleted []quota.Balance
 	if c.Op == catalog.OpDelete && c.Key != "" {
-		deleted = s.quota.Balances(c.Key)
+		deleted = s.balancesToDelete(c.Key)
 	}
 	if c.Op == catalog.OpConsumers && s.level >= Level8 {
 		s.catalog.NumberNamesakes(c.Key, c.Consumers)
@@ -170,6 +178,23 @@ func (s *Store) IsRepeated(c *TopUpCommand, index uint64) bool {
 // Balances returns a product's balances, or all balances if product is empty; see quota.State.Balances.
 func (s *Store) Balances(product string) []quota.Balance {
 	return read(s, func(st *state) []quota.Balance { return st.quota.Balances(product) })
+}
+
+// HasBalances reports whether any consumer has ever been topped up.
+func (s *Store) HasBalances() bool {
+	return read(s, func(st *state) bool { return st.quota.HasAccounts() })
+}
+
+// CheckDeletable is like the function of that name, for a product at cluster time now. It doesn't block updates.
+func (s *Store) CheckDeletable(product string, now int64) error {
+	quotas, latest := s.machine.quotaSnapshot()
+	return CheckDeletable(quotas.FirstFunded(product, max(now, latest)))
+}
+
+// FreeUnits returns the free balance of each of a product's consumers that has one. It doesn't block updates.
+func (s *Store) FreeUnits(product string) map[string]uint64 {
+	quotas, _ := s.machine.quotaSnapshot()
+	return quotas.FreeUnits(product)
 }
 
 // HoldsUnits reports whether a node has open leases or reservations; see quota.State.HoldsUnits.

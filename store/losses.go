@@ -72,11 +72,22 @@ func (s *state) refundLosses(c *RefundLossesCommand, by *catalog.Origin) (*Refun
 
 // refundBudgets refunds the key budgets of an API's or product's consumers.
 func (s *state) refundBudgets(owner string) (units uint64) {
-	if len(s.quota.Losses(quota.Budgets, 0)) == 0 { // avoids visiting every consumer
+	lost := map[quota.Digest]bool{}
+	for _, loss := range s.quota.Losses(quota.Budgets, 0) {
+		for _, counter := range loss.Counters {
+			lost[counter.Caller] = true
+		}
+	}
+	if len(lost) == 0 { // avoids visiting every consumer
 		return 0
 	}
 
+	seed := s.quota.Rules(quota.Budgets)[0].Seed
+	hasLost := func(k catalog.Key) bool { return k.Budget() > 0 && lost[quota.DigestOf(seed, []byte(k.CounterID()))] }
 	s.catalog.EachConsumerOf(owner, func(c *catalog.Consumer) bool {
+		if !slices.ContainsFunc(c.Keys, hasLost) {
+			return true
+		}
 		for _, id := range slices.Sorted(maps.Keys(c.OpenBudgets())) {
 			units += s.quota.RefundBudget(id)
 		}

@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"errors"
+	"iter"
 	"math"
 	"slices"
 
@@ -62,10 +63,9 @@ func (s *state) refund(c *RefundCommand, by *catalog.Origin) (list []Refunded, e
 
 	switch {
 	case c.Consumer == "":
-		s.catalog.EachConsumerOf(c.Product, func(customer *catalog.Consumer) bool {
-			refund(customer.ID)
-			return true
-		})
+		for id := range s.creditors(c.Product) {
+			refund(id)
+		}
 		if !slices.ContainsFunc(list, func(r Refunded) bool { return r.Err != nil }) {
 			s.quota.ForgetLosses(c.Product)
 		}
@@ -77,6 +77,20 @@ func (s *state) refund(c *RefundCommand, by *catalog.Origin) (list []Refunded, e
 
 	s.recordRefunds(by, c.Product, list)
 	return list, nil
+}
+
+// creditors returns the IDs of the consumers that a refund of a whole product visits, in order. Before Level9 those are
+// all consumers, because a visit can tidy up a counter even if it refunds nothing.
+func (s *state) creditors(product string) iter.Seq[string] {
+	all := func(yield func(string) bool) {
+		s.catalog.EachConsumerOf(product, func(c *catalog.Consumer) bool { return yield(c.ID) })
+	}
+	if s.level < Level9 {
+		return all
+	}
+
+	isDeleted := func(id string) bool { return s.catalog.Consumer(product, id) == nil }
+	return slices.Values(slices.DeleteFunc(s.quota.Creditors(product, all), isDeleted))
 }
 
 // recordRefunds adds the successful refunds to the audit log.
@@ -131,7 +145,7 @@ func (s *Store) refundResult(index uint64) (Result, error) {
 }
 
 // LostUnits returns the units that each product's consumers have lost as of cluster time now, or as of the latest command
-// if that is later. It omits the products that have lost nothing. It scans all balances, but without blocking updates.
+// if that is later. It omits the products that have lost nothing. It doesn't block updates.
 func (s *Store) LostUnits(now int64) map[string]uint64 {
 	if !read(s, func(st *state) bool { return st.quota.HasBalances() }) {
 		return nil

@@ -13,12 +13,18 @@ import (
 // TestRefundCommand refunds more consumers than the audit log names, after their node has fallen silent.
 func TestRefundCommand(t *testing.T) {
 	t.Parallel()
+	for _, level := range []FeatureLevel{Level8, Level9} {
+		t.Run(fmt.Sprint(level), func(t *testing.T) { testRefundCommand(t, level) })
+	}
+}
+
+func testRefundCommand(t *testing.T, level FeatureLevel) {
 	a := &script{T: t, m: newMachine(func(string, uint64) {}, nil)}
 	s := &Store{machine: a.m}
 	now := int64(1_000_000)
 	do := func(c Command, want error) {
 		t.Helper()
-		c.Level, c.Time, c.Term = Level8, now, 1
+		c.Level, c.Time, c.Term = level, now, 1
 		if err := a.do(c); !errors.Is(err, want) {
 			t.Fatalf("%+v: got %v, want %v", c, err, want)
 		}
@@ -39,7 +45,7 @@ func TestRefundCommand(t *testing.T) {
 
 	const consumers, cost = maxAuditedRefunds + 3, 10
 	rule := a.m.state.quota.Rules("llm")[0]
-	batch := quota.Batch{Node: "n2", Incarnation: 1, Seq: 1, Version: quota.VersionBudgets}
+	batch := quota.Batch{Node: "n2", Incarnation: 1, Seq: 1, Version: level.quotas()}
 	for i := range consumers {
 		id := fmt.Sprintf("c%03d", i)
 		do(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "llm", ID: id}}, nil)

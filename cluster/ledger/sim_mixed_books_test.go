@@ -110,6 +110,10 @@ func (m *simMixed) checkNothingPaidEarly(s *quota.State, who simCaller, b quota.
 // refund refunds a consumer's lost units, and checks that it gets what was listed, once.
 func (m *simMixed) refund(s *quota.State, consumer string, isLog bool) {
 	before := s.Balance("p", consumer)
+	creditors := s.Creditors("p", slices.Values([]string{consumer}))
+	if isOwed := before.Lost+before.LostAllowance > 0; isOwed != slices.Contains(creditors, consumer) {
+		m.check.fail("refund: the creditors are %q, but the balance is %+v", creditors, before)
+	}
 	got, err := s.RefundLost("p", consumer, uint64(len(before.TopUps)))
 	if !isLog {
 		return

@@ -1,10 +1,8 @@
 package quota
 
 import (
-	"cmp"
 	"math"
 	"net/netip"
-	"slices"
 
 	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/wire"
@@ -315,81 +313,4 @@ func (s *State) readOwn(r *rule, caller Digest, now int64) Reading {
 		reading.addLostBulk(r.unopened(caller, now))
 	}
 	return reading
-}
-
-// MostUsed and Nearest are sort keys for Top. MostUsed ranks callers by the units they have used, and Nearest
-// by the fraction of their limit that they have used.
-func MostUsed(r *Reading) float64 { return float64(r.Used) }
-func Nearest(r *Reading) float64  { return float64(r.Used) / float64(max(r.WindowMax, 1)) }
-
-// Top returns the n highest-ranking callers under each of an API's per-caller limits, in descending order. It
-// scans every caller, but ranks only those with an open window.
-func (s *Snapshot) Top(owner string, now int64, n int, order func(*Reading) float64) (list []CallerReading) {
-	deployed, _ := s.owners.Get(owner)
-	if deployed == nil {
-		return nil
-	}
-
-	for _, r := range deployed.rules {
-		if r.callers == nil || r.isUndeployed() {
-			continue
-		}
-
-		var top []CallerReading
-		r.callers.each(func(rec record, busy *counter) bool {
-			c := r.readForRanking(rec, busy, now)
-			if c.WindowEnds <= now {
-				return true
-			}
-			if len(top) == n && order(&c.Reading) <= order(&top[n-1].Reading) {
-				return true
-			}
-
-			i, _ := slices.BinarySearchFunc(top, c, func(a, b CallerReading) int {
-				return cmp.Compare(order(&b.Reading), order(&a.Reading))
-			})
-			top = slices.Insert(top, i, c)
-			top = top[:min(len(top), n)]
-			return true
-		})
-		list = append(list, top...)
-	}
-	return list
-}
-
-// readForRanking returns the fields that Top needs, for a caller from callers.each.
-func (r *rule) readForRanking(rec record, busy *counter, now int64) CallerReading {
-	c := CallerReading{Digest: rec.caller, Reading: Reading{
-		Limit:      r.limit,
-		Used:       rec.used,
-		WindowMax:  r.keptLimit(rec.limitValue, rec.revision),
-		Window:     rec.windowID,
-		WindowEnds: rec.ends,
-		Phase:      rec.phase,
-	}}
-	if r.overrides.Has(rec.caller) {
-		c.WindowMax = rec.limitValue
-	}
-
-	if busy != nil {
-		view := *busy
-		view.rule = r
-		view.preview(0)
-		w := &view.window
-		c = CallerReading{Digest: busy.caller, Reading: Reading{
-			Limit:      r.limit,
-			Used:       w.used,
-			Leased:     w.leased(),
-			WindowMax:  w.globalMax(),
-			Window:     w.windowID,
-			WindowEnds: w.ends,
-			Phase:      w.phase,
-		}}
-	}
-
-	if r.limit.IsBucket() {
-		resting := rec.counter(r)
-		c.Reading = cmp.Or(busy, &resting).readBucket(now)
-	}
-	return c
 }

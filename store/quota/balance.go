@@ -91,17 +91,14 @@ type LowBalance struct {
 
 // balances holds every account.
 type balances struct {
-	accounts *btree.BTreeG[account]
+	accounts *accounts
 	books    *btree.BTreeG[book]
 	// restored is the last rule ID issued before the latest restore. Requests under such a rule paid from accounts
 	// that no longer exist.
 	restored uint64
 }
 
-func newBalances() balances {
-	byCaller := func(a, b account) bool { return a.caller.compare(b.caller) < 0 }
-	return balances{accounts: btree.NewBTreeGOptions(byCaller, btree.Options{NoLocks: true}), books: newBooks()}
-}
+func newBalances() balances { return balances{accounts: newAccounts(), books: newBooks()} }
 
 // account is one consumer's balance. Snapshots share its slices, so they are copied before they are changed.
 type account struct {
@@ -296,13 +293,10 @@ func (s *State) BalanceAt(product, consumer string, now int64) Balance {
 // Balances returns the balances that were ever topped up, sorted by product and consumer, without their top-ups. If
 // product is empty, it returns those of all products.
 func (s *State) Balances(product string) (list []Balance) {
-	s.balances.accounts.Scan(func(a account) bool {
-		if !a.isDeleted() && (product == "" || a.product == product) {
-			b := s.Balance(a.product, a.consumer)
-			b.TopUps = nil
-			list = append(list, b)
-		}
-		return true
+	s.balances.accounts.scanProduct(product, func(a account) {
+		b := s.Balance(a.product, a.consumer)
+		b.TopUps = nil
+		list = append(list, b)
 	})
 
 	slices.SortFunc(list, func(a, b Balance) int {

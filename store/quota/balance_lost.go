@@ -2,6 +2,7 @@ package quota
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 )
 
@@ -103,7 +104,7 @@ func (s *State) LostUnits(now int64) map[string]uint64 {
 		}
 	}
 
-	s.balances.accounts.Scan(func(a account) bool {
+	s.balances.accounts.scanUnsettled(func(a account) bool {
 		add(a.product, a.lost)
 		for _, h := range a.holds {
 			if s.isGone(h.holder, now) {
@@ -127,6 +128,63 @@ func (s *State) LostUnits(now int64) map[string]uint64 {
 		}
 	}
 	return lost
+}
+
+// Creditors returns the sorted IDs of the consumers for which RefundLost has something to do. Allowances know only
+// digests, so if they have lost units, it searches the IDs of all of the product's consumers.
+func (s *State) Creditors(product string, consumers iter.Seq[string]) (ids []string) {
+	s.balances.accounts.scanUnsettled(func(a account) bool {
+		if a.product == product && a.lost+a.reserved() > s.reservedByPresent(&a) {
+			ids = append(ids, a.consumer)
+		}
+		return true
+	})
+
+	for seed, wanted := range s.allowanceCreditors(product) { // the order does not matter
+		for id := range consumers {
+			if caller := DigestOf(seed, []byte(id)); wanted[caller] {
+				ids = append(ids, id)
+				delete(wanted, caller)
+			}
+			if len(wanted) == 0 {
+				break
+			}
+		}
+	}
+
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// allowanceCreditors returns the callers whose allowances have lost units, by the seed of their digests.
+func (s *State) allowanceCreditors(product string) map[Seed]map[Digest]bool {
+	found := map[Seed]map[Digest]bool{}
+	add := func(seed Seed, caller Digest) {
+		if found[seed] == nil {
+			found[seed] = map[Digest]bool{}
+		}
+		found[seed][caller] = true
+	}
+
+	s.balances.books.Scan(func(b book) bool {
+		if s.lostInBook(&b, s.now) > 0 && b.product == product {
+			add(b.seed, b.Caller)
+		}
+		return true
+	})
+
+	for _, r := range s.rules {
+		if r.owner != product || !r.limit.ThenPrepaid || r.callers == nil {
+			continue
+		}
+		r.callers.busy.Scan(func(busy busyCaller) bool {
+			if s.heldByGone(busy.at(s.now), s.now) > 0 {
+				add(r.seed, busy.caller)
+			}
+			return true
+		})
+	}
+	return found
 }
 
 // Refund is what State.RefundLost has given back.
@@ -216,7 +274,8 @@ func (s *State) forgetLosses(b book) {
 func (s *State) ForgetLosses(product string) {
 	var books []book
 	s.balances.books.Scan(func(b book) bool {
-		if b.product == product {
+		isUnaffected := len(b.losses) == 0 && b.payer != Digest{} && s.now < b.ends
+		if b.product == product && !isUnaffected {
 			books = append(books, b)
 		}
 		return true
@@ -253,7 +312,7 @@ func (s *State) HoldsUnits(node string) (found bool) {
 		return c != nil && slices.ContainsFunc(c.window.leases, func(l lease) bool { return l.holder.node == node })
 	}
 
-	s.balances.accounts.Scan(func(a account) bool {
+	s.balances.accounts.scanUnsettled(func(a account) bool {
 		found = slices.ContainsFunc(a.holds, func(h hold) bool { return h.holder.node == node })
 		return !found
 	})

@@ -1,6 +1,9 @@
 package quota
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 func newBookkeepingFixture(t *testing.T, more ...Limit) prepaidFixture {
 	f := newPrepaidFixture(t, more...)
@@ -89,4 +92,24 @@ func TestHoldsUnitsUntilTheyAreSettled(t *testing.T) {
 	if f.HoldsUnits("n1") {
 		t.Error("n1 still has reservations after settling")
 	}
+}
+
+func TestCreditorsAreFoundWithoutScanning(t *testing.T) {
+	f := newBookkeepingFixture(t)
+	expect := func(want ...string) {
+		t.Helper()
+		got := f.Creditors("p", func(func(string) bool) { t.Error("the consumers were scanned") })
+		if !slices.Equal(got, want) {
+			t.Errorf("the creditors are %q, want %q", got, want)
+		}
+	}
+
+	f.reserve("n1", 1, 30)
+	expect()
+	f.silence()
+	expect("acme")
+	if _, err := f.RefundLost("p", "acme", 1); err != nil {
+		t.Fatal(err)
+	}
+	expect()
 }

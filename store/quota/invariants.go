@@ -31,6 +31,9 @@ func (s *State) Check() error {
 		fail("%d windows wait to be recorded, but %d are scheduled", s.ended.Len(), s.checks.Len())
 	}
 
+	if !s.balances.accounts.isIndexed() {
+		fail("the indexes don't match the accounts")
+	}
 	s.balances.accounts.Scan(func(a account) bool {
 		if problem := s.accountProblem(&a); problem != "" {
 			fail("the account of %q %s: %+v", a.consumer, problem, a)
