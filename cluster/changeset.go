@@ -35,6 +35,10 @@ type ChangeSet struct {
 // store.ErrUnknownOutcome or Applied.Index is set.
 func (c *Cluster) ApplyChangeSet(ctx context.Context, request ChangeSet) (done Applied, err error) {
 	set := request.Changes
+	if c.store.Level() < store.Level9 { // only Verify can check these
+		set = set.WithoutKeeps()
+	}
+
 	level := store.Level8
 	for i := range set {
 		cmd := store.Command{Kind: store.KindCatalog, Catalog: &set[i]}

@@ -188,6 +188,7 @@ func (s *state) activate(set catalog.ChangeSet, by *catalog.Origin, res *Result)
 	if _, rejected := s.catalog.After(set); rejected != nil {
 		return rejected[0]
 	}
+	set = set.WithoutKeeps()
 
 	var withdrawn []string
 	deleted := map[string]bool{}

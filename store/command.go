@@ -115,6 +115,9 @@ func (c *Command) MinLevel() FeatureLevel {
 	if c.Kind != KindCatalog {
 		return level
 	}
+	if c.Catalog.Op == catalog.OpKeep {
+		return max(level, Level9)
+	}
 	if c.Catalog.ChangesSuspension() || c.Catalog.SetsExpiry() || c.Catalog.Draft.NeedsLevel7() {
 		level = max(level, Level7)
 	}

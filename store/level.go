@@ -69,6 +69,7 @@ const (
 	Level8 FeatureLevel = 8
 	// Level9 does the following:
 	//   - counts according to quota.VersionRefunds, which changes late corrections, alerts, overflows and losses
+	//   - lets a change set depend on the APIs that it leaves unchanged (catalog.OpKeep)
 	//   - makes a rotation continue a valid key rather than a later one that has expired
 	//   - adds KindRefundLosses
 	Level9 FeatureLevel = 9

@@ -170,6 +170,8 @@ func (s *State) Apply(c Command, now int64) (Result, error) {
 		return s.deploy(e, rev), nil
 	case OpDelete:
 		return s.remove(&e), nil
+	case OpKeep:
+		return Result{Key: c.Key}, nil
 	case OpMove:
 		return Result{Key: c.Key}, s.move(&e, c.To)
 	case OpCarry:

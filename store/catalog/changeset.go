@@ -14,9 +14,14 @@ import (
 )
 
 // ChangeSet lists deploys and deletions that take effect together, or not at all. Each command concerns a different
-// API or product, and is an OpPut that deploys, an OpDeploy or an OpDelete. Their order doesn't matter, because
+// API or product, and is an OpPut that deploys, an OpDeploy, an OpDelete or an OpKeep. Their order doesn't matter, because
 // conflicts are checked against the resulting state. It requires feature level 8.
 type ChangeSet []Command
+
+// WithoutKeeps returns the commands that change something.
+func (set ChangeSet) WithoutKeeps() ChangeSet {
+	return slices.DeleteFunc(slices.Clone(set), func(c Command) bool { return c.Op == OpKeep })
+}
 
 // Subject returns the name of the API or product that the command changes.
 func (c *Command) Subject() string {
@@ -47,7 +52,7 @@ func DecodeChangeSet(b []byte) (ChangeSet, error) {
 		switch {
 		case err != nil:
 			r.Fail("%w", err)
-		case c.Op != OpDeploy && c.Op != OpDelete && !c.Deploy:
+		case c.Op != OpDeploy && c.Op != OpDelete && c.Op != OpKeep && !c.Deploy:
 			r.Fail("operation %d neither deploys nor deletes", c.Op)
 		case seen[c.Subject()]:
 			r.Fail("%q is changed twice", c.Subject())
@@ -79,7 +84,7 @@ func (s *State) After(set ChangeSet) (after *State, rejected []*ChangeError) {
 
 	// Take everything that changes offline first, so that each deploy is checked only against revisions that stay.
 	for i := range set {
-		if e, ok := after.Entry(set[i].Subject()); ok {
+		if e, ok := after.Entry(set[i].Subject()); ok && set[i].Op != OpKeep {
 			after.release(&e)
 			e.Deployed = Revision{}
 			after.entries.Set(e.Key, &e)

@@ -37,6 +37,8 @@ const (
 	// OpMove and OpCarry move an API's consumers to a product. They require feature level 6.
 	OpMove  Op = 9
 	OpCarry Op = 10
+	// OpKeep changes nothing, but makes a ChangeSet depend on its precondition. It requires feature level 9.
+	OpKeep Op = 11
 )
 
 // Flags of OpPut.
@@ -89,6 +91,9 @@ func RollBack(key string, revision uint64) Command {
 // Delete returns a command that removes an API.
 func Delete(key string) Command { return Command{Op: OpDelete, Key: key} }
 
+// Keep returns a command that only checks a precondition.
+func Keep(key string, cond Precondition) Command { return Command{Op: OpKeep, Key: key, If: cond} }
+
 // ImportConsumers returns a command that imports consumers into an API or product.
 func ImportConsumers(key string, list []ConsumerImport) Command {
 	return Command{Op: OpConsumers, Key: key, Consumers: list}
@@ -117,7 +122,7 @@ func (c *Command) Check() error {
 			return errUnused
 		}
 		return c.Draft.Check()
-	case OpDeploy, OpDelete:
+	case OpDeploy, OpDelete, OpKeep:
 		return c.checkKeyWithoutDraft()
 	case OpMove, OpCarry:
 		return cmp.Or(c.checkKeyWithoutDraft(), config.CheckLength("product", len(c.To), 1, config.MaxKeyBytes))
@@ -150,6 +155,7 @@ func (c *Command) checkKeyWithoutDraft() error {
 //	import    08 | key string | see appendConsumerImports
 //	move      09 | key string | product string
 //	carry     0a | key string | product string
+//	keep      0b | key string
 //
 //	draft     key string | name string | endpoints uint | document | limits
 //
@@ -234,7 +240,7 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.Draft.Endpoints = int(d.Uint("endpoints", 0, config.MaxEndpoints))
 		c.Draft.Document, c.Draft.Size = d.document()
 		c.Draft.Limits, c.Draft.SingleUse, c.Draft.PublicURLs, c.Draft.OnlyPublicURLs, c.Draft.Offer = d.limits()
-	case OpDeploy, OpDelete:
+	case OpDeploy, OpDelete, OpKeep:
 		c.Key = d.String("key", 1, config.MaxKeyBytes)
 	case OpMove, OpCarry:
 		c.Key = d.String("key", 1, config.MaxKeyBytes)
