@@ -32,6 +32,10 @@ func (s *server) usageWarnings(r *request, parsed *usageQuery, sums *usage.Sums)
 		list = append(list, api.UsageWarning{Code: api.UsageStatuses, Message: message})
 	}
 
+	if message := s.partialCoverage(r, parsed, sums.Limits); message != "" {
+		list = append(list, api.UsageWarning{Code: api.UsagePartial, Message: message})
+	}
+
 	if sums.Pending && parsed.Running == nil {
 		list = append(list, api.UsageWarning{Code: api.UsagePending,
 			Message: "some windows have ended but are still being recorded, so their usage is missing. " +

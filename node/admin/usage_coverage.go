@@ -1,0 +1,113 @@
+package admin
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// A limit records usage only while it is deployed. This file finds the part of a report's period in which it wasn't.
+
+// liveRevision holds the limits of a revision, and the time from which it was live.
+type liveRevision struct {
+	since  time.Time
+	limits []quota.Limit
+}
+
+// deployTimeline lists an entry's live revisions in order, given the audit log with its latest entry first. A revision
+// that is older than the whole audit log counts as live from when it was saved.
+func deployTimeline(e *catalog.Entry, audit []store.Audit) []liveRevision {
+	var timeline []liveRevision
+	audited := map[uint64]bool{}
+	for _, a := range audit {
+		if a.Subject != e.Key {
+			continue
+		}
+		if a.Action == store.ActionDelete { // earlier revision numbers belong to a namesake
+			break
+		}
+
+		past, kept := e.Past(a.Revision)
+		switch {
+		case !kept || a.At < past.At:
+		case a.Action == store.ActionImport:
+			audited[a.Revision] = true
+		case a.Action == store.ActionDeploy || a.Action == store.ActionRollBack:
+			timeline = append(timeline, liveRevision{time.UnixMilli(a.At), past.Limits})
+		}
+	}
+	slices.Reverse(timeline)
+
+	for _, past := range e.History {
+		if !audited[past.Number] && past.Number <= e.Deployed.Number {
+			timeline = append(timeline, liveRevision{time.UnixMilli(past.At), past.Limits})
+		}
+	}
+	slices.SortStableFunc(timeline, func(a, b liveRevision) int { return a.since.Compare(b.since) })
+	return timeline
+}
+
+func findLimit(limits []quota.Limit, name quota.LimitName) *quota.Limit {
+	if i := slices.IndexFunc(limits, func(l quota.Limit) bool { return l.Name() == name }); i >= 0 {
+		return &limits[i]
+	}
+	return nil
+}
+
+// coverageGap returns a limit that was added or removed so that it missed a part of the query's period, and says when.
+// The limit is nil if there is no such gap.
+func coverageGap(timeline []liveRevision, name quota.LimitName, q *usageQuery) (_ *quota.Limit, event string) {
+	var gapBegan time.Time
+	var previous, removed *quota.Limit
+	for i, rev := range timeline {
+		limit := findLimit(rev.limits, name)
+		switch {
+		case limit == nil && (i == 0 || previous != nil):
+			gapBegan = rev.since
+			removed = previous
+		case limit != nil && i > 0 && previous == nil && rev.since.After(q.From) && gapBegan.Before(q.To):
+			return limit, "was only added at " + rev.since.In(q.zone).Format(time.RFC3339)
+		}
+		previous = limit
+	}
+
+	if previous != nil || !gapBegan.Before(q.To) {
+		return nil, ""
+	}
+	return removed, "was removed at " + gapBegan.In(q.zone).Format(time.RFC3339)
+}
+
+// partialCoverage explains why the summed limits may have missed requests, or returns "". If nothing was summed, it
+// checks whether any of the live limits could have recorded the whole period.
+func (s *server) partialCoverage(r *request, q *usageQuery, summed []quota.LimitName) (message string) {
+	e, err := s.Control.API(r.Context(), q.Owner)
+	if err != nil || len(e.History) < 2 {
+		return ""
+	}
+	audit, _ := s.unfiltered.Audit(r.Context(), store.MaxAudit) // without it, the history gives approximate times
+	timeline := deployTimeline(&e, audit)
+
+	names := slices.Clone(summed)
+	for _, l := range e.Deployed.Limits {
+		if len(summed) == 0 && l.IsRecorded() && q.Window.Matches(l.Name()) {
+			names = append(names, l.Name())
+		}
+	}
+
+	for _, name := range names {
+		switch limit, event := coverageGap(timeline, name, q); {
+		case limit == nil && len(summed) == 0:
+			return ""
+		case limit != nil && !limit.Prepaid:
+			unit := s.Control.Units(r.Context()).OfLimit(q.Owner, limit)
+			message = fmt.Sprintf("the meter or limit %q %s, so this report doesn't cover the whole period. "+
+				"If another limit was deployed throughout, choose it with --window",
+				unit.SpellLimit(limit, limit.Max), event)
+		}
+	}
+	return message
+}
