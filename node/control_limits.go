@@ -130,6 +130,9 @@ func (c control) Overrides(_ context.Context, key string) []store.Override {
 	return c.n.store.Overrides(key)
 }
 
+// StoredOverrides implements admin.Overrides.
+func (c control) StoredOverrides(key string) []quota.Override { return c.n.store.StoredOverrides(key) }
+
 // ChangeOverride implements admin.Overrides.
 func (c control) ChangeOverride(ctx context.Context, change store.OverrideCommand) (pending []string, err error) {
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindOverride, Override: change, By: admin.Origin(ctx)})

@@ -246,3 +246,8 @@ func (s *Store) Overrides(owner string) []Override {
 	}
 	return list
 }
+
+// StoredOverrides is like Overrides, without the callers' names.
+func (s *Store) StoredOverrides(owner string) []quota.Override {
+	return read(s, func(st *state) []quota.Override { return st.quota.Overrides(owner) })
+}

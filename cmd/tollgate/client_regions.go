@@ -141,6 +141,7 @@ func (a *app) addKeyEverywhere(
 			}
 		}
 		fmt.Fprintf(a.Stderr, "Region %s: %s\n", r.Name, keyState(&added.KeyAddition))
+		a.warnOfKey(added.Warnings)
 		a.noteOldKeys(added.OldKeys)
 		return nil
 	})

@@ -361,6 +361,7 @@ func (a *app) moveConsumersCommand() *cobra.Command {
 					return err
 				}
 
+				display.ConsumerWarnings(a.Stderr, m.Warnings)
 				fmt.Fprintf(out, "%s: %s moved to %s\n",
 					cli.Cell(args[0]), cli.Plural(m.Moved, "consumer"), cli.Cell(args[1]))
 				if len(m.Pending) > 0 {

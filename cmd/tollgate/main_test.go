@@ -79,7 +79,7 @@ func TestWrongUsage(t *testing.T) {
 		{"delete shop --confirm sohp", "tollgate delete: deleting an API cannot be undone; to proceed, add --confirm shop\nSee: tollgate delete --help\n", nil},
 		{"join n4 --admin-address 10.0.0.4:9001", "tollgate join: missing --cluster-address, --proxy-address: set the addresses at which other nodes and clients can reach n4\nSee: tollgate join --help\n", nil},
 		{"quota adjust shop --add ten", "tollgate quota adjust: invalid --add ten: must be an integer, or dollars such as 50usd or 0.5usd with at most 6 decimal places\nSee: tollgate quota adjust --help\n", nil},
-		{"domains --timeout soon", "tollgate apis: invalid argument \"soon\" for \"--timeout\" flag: time: invalid duration \"soon\"\nSee: tollgate apis --help\n", nil},
+		{"domains --timeout soon", "tollgate apis: invalid argument \"soon\" for \"--timeout\" flag: must be a duration such as 30s, 15m or 7d\nSee: tollgate apis --help\n", nil},
 		{"domains --timeout 0s", "tollgate apis: invalid --timeout 0s: must be greater than 0\nSee: tollgate apis --help\n", nil},
 		{"domains --admin-url ftp://127.0.0.1:9001", "tollgate apis: --admin-url: \"ftp://127.0.0.1:9001\" must be HOST:PORT, or an http or https URL such as https://127.0.0.1:9001\nSee: tollgate apis --help\n", nil},
 		{"domains", "tollgate apis: TOLLGATE_ADMIN_URL: \"\" must be HOST:PORT, or an http or https URL such as https://127.0.0.1:9001\nSee: tollgate apis --help\n", []string{"TOLLGATE_ADMIN_URL=http://a:1,"}},

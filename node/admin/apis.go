@@ -122,7 +122,7 @@ func (s *server) deleteAPI(r *request) (any, error) {
 		if err := s.Control.CheckDelete(r.Context(), key); err != nil {
 			return nil, noSuchAPI(key, s.inUnitOf(r, key, err))
 		}
-		return api.Deleted{Key: key, Products: s.productsWith(r, key), Warnings: s.owedWarnings(r, key, "")}, nil
+		return api.Deleted{Key: key, Products: s.productsWith(r, key), Warnings: s.deletionWarnings(r, key)}, nil
 	}
 
 	if got := r.query["confirm"]; got != key {
@@ -133,7 +133,7 @@ func (s *server) deleteAPI(r *request) (any, error) {
 		return nil, invalidInput("the delete request", []config.Problem{{Path: "?confirm", Message: message}})
 	}
 
-	warnings := s.owedWarnings(r, key, "")
+	warnings := s.deletionWarnings(r, key)
 	if err := s.Control.DeleteAPI(r.Context(), key, r.cond); err != nil {
 		return nil, noSuchAPI(key, s.inUnitOf(r, key, err))
 	}
@@ -241,6 +241,7 @@ func (s *server) deployWarnings(
 	}
 
 	change := review.Change{Document: doc, Limits: rev.Limits, Live: entry.Deployed, Deploy: true}
+	change.Effects = s.effectsOfOne(r, entry.Key, doc.API)
 	reviewer := s.reviewer(r, s.liveNeighbors(r))
 	warnings := slices.Concat(doc.Warnings, reviewer.Warnings(r.Context(), change))
 	if rev.Number == entry.Draft.Number {
@@ -262,7 +263,6 @@ func (s *server) reviewer(r *request, neighbors *review.Neighbors) *review.Revie
 		Customers: s.Control,
 		Limits:    s.Control,
 		Neighbors: neighbors,
-		InScope:   r.scope().Includes,
 		Parse:     s.reread,
 	}
 }

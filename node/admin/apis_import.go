@@ -173,7 +173,11 @@ func (im *importAttempt) checkContents(doc *reader.Document) ([]config.Problem, 
 	}
 	warnings = append(warnings, aboutUnits...)
 
-	warnings = append(warnings, im.warnings(doc, deploy, s.liveNeighbors(r))...)
+	var effects review.Findings
+	if deploy {
+		effects = s.effectsOfOne(r, doc.API.Key, doc.API)
+	}
+	warnings = append(warnings, im.warnings(doc, deploy, s.liveNeighbors(r), effects)...)
 	if !deploy || r.query.is("dryRun") {
 		warnings = append(warnings, s.conflictWarnings(r, doc)...)
 	}
@@ -249,13 +253,16 @@ func (im *importAttempt) checkKind(doc *reader.Document) error {
 }
 
 // warnings compares a document with the API's earlier revisions and with its neighbors.
-func (im *importAttempt) warnings(doc *reader.Document, deploy bool, neighbors *review.Neighbors) []config.Problem {
+func (im *importAttempt) warnings(
+	doc *reader.Document, deploy bool, neighbors *review.Neighbors, effects review.Findings,
+) []config.Problem {
 	return im.s.reviewer(im.r, neighbors).Warnings(im.r.Context(), review.Change{
 		Document: doc,
 		Limits:   doc.API.AllLimits(),
 		Live:     im.entry.Deployed,
 		Draft:    im.entry.Draft,
 		Deploy:   deploy,
+		Effects:  effects,
 	})
 }
 

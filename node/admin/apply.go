@@ -59,7 +59,7 @@ func (s *server) apply(r *request) (any, error) {
 	forBody := r.memory.Bytes()
 	for range maxSaveTries {
 		r.memory.Release(r.memory.Bytes() - forBody)
-		a := &applyAttempt{s: s, r: r, owed: map[string][]config.Problem{}}
+		a := &applyAttempt{s: s, r: r, deletionWarnings: map[string][]config.Problem{}}
 		response, err := a.run(body, note)
 		if !errors.Is(err, errOutdated) {
 			return response, err
@@ -79,9 +79,9 @@ type applyAttempt struct {
 	documents []*appliedDocument
 	// deleted lists the products first, and then the APIs.
 	deleted []string
-	// owed has the warnings about deleted products whose consumers are owed lost units.
-	owed map[string][]config.Problem
-	set  catalog.ChangeSet
+	// deletionWarnings has the warnings about the names in deleted.
+	deletionWarnings map[string][]config.Problem
+	set              catalog.ChangeSet
 	// declared maps the names of the documents to their positions.
 	declared map[string]int
 	rejected []api.ApplyRejection
@@ -137,13 +137,17 @@ func (a *applyAttempt) run(body api.Apply, note string) (*api.Applied, error) {
 		return nil, a.failure()
 	}
 
+	a.addUnchanged(body)
+	if a.rejected != nil {
+		return nil, a.failure()
+	}
 	a.addDeletions(body)
-	after, err := a.check(a.before)
+	after, err := a.check(body, a.before)
 	if err != nil {
 		return nil, err
 	}
 	response, err := a.describe(after)
-	if err != nil || a.r.query.is("dryRun") || len(a.set) == 0 {
+	if err != nil || a.r.query.is("dryRun") || len(a.set.WithoutKeeps()) == 0 {
 		return response, err
 	}
 
@@ -153,11 +157,11 @@ func (a *applyAttempt) run(body api.Apply, note string) (*api.Applied, error) {
 	pending, err := a.s.Control.ApplyChangeSet(ctx, cluster.ChangeSet{
 		Changes: a.set,
 		By:      origin,
-		Guarded: usesSecrets || a.r.scope().Limited(),
+		Guarded: usesSecrets || body.Prune || body.Complete || a.r.scope().Limited(),
 		Verify: func() error {
 			now, err := a.s.Control.Catalog(ctx)
 			if err == nil {
-				_, err = a.check(now)
+				_, err = a.check(body, now)
 			}
 			return err
 		},
@@ -225,8 +229,12 @@ func (a *applyAttempt) addDocument(position int, from api.ApplyDocument) error {
 	}
 	a.documents = append(a.documents, applied)
 	applied.unchanged, err = im.isLive(doc)
-	if applied.unchanged || err != nil {
+	if err != nil {
 		return err
+	}
+	if applied.unchanged {
+		a.set = append(a.set, catalog.Keep(key, ifUnchanged(existing)))
+		return nil
 	}
 
 	draft := doc.Draft()
@@ -253,11 +261,7 @@ func staleDraft(key string) error {
 func (a *applyAttempt) addDeletions(body api.Apply) {
 	keys := slices.Clone(body.Delete)
 	if body.Prune {
-		for _, summary := range a.r.scope().summaries(a.before.Summaries()) {
-			if _, kept := a.declared[summary.Key]; !kept && !config.IsLimitsKey(summary.Key) {
-				keys = append(keys, summary.Key)
-			}
-		}
+		keys = append(keys, a.unnamed(a.before)...)
 	}
 
 	slices.Sort(keys)
@@ -268,7 +272,7 @@ func (a *applyAttempt) addDeletions(body api.Apply) {
 		switch err := a.r.checkScope(key); {
 		case err != nil:
 			a.rejectOnError(key, err)
-		case kept:
+		case kept || body.Unchanged[key] != "":
 			a.rejectOnError(key, rejection(http.StatusUnprocessableEntity, "%q cannot be both deployed and deleted", key))
 		case exists: // otherwise, the result is already as requested
 			change := catalog.Delete(key)
@@ -283,7 +287,7 @@ func (a *applyAttempt) addDeletions(body api.Apply) {
 			err := a.s.Control.CheckDelete(a.r.Context(), key)
 			a.rejectOnError(key, a.s.inUnitOf(a.r, key, err))
 			if warnings := a.s.owedWarnings(a.r, key, ""); warnings != nil {
-				a.owed[key] = warnings
+				a.deletionWarnings[key] = warnings
 			}
 		}
 	}
@@ -292,7 +296,7 @@ func (a *applyAttempt) addDeletions(body api.Apply) {
 
 // check checks the URLs, scopes, secrets and units of the state that the changes would produce from the given one, and
 // returns that state.
-func (a *applyAttempt) check(now *catalog.State) (*catalog.State, error) {
+func (a *applyAttempt) check(body api.Apply, now *catalog.State) (*catalog.State, error) {
 	after, conflicts := now.After(a.set)
 	denied := a.denied(now)
 
@@ -325,7 +329,7 @@ func (a *applyAttempt) check(now *catalog.State) (*catalog.State, error) {
 	if a.rejected != nil {
 		return nil, a.failure()
 	}
-	return after, nil
+	return after, a.checkComplete(body, now)
 }
 
 func (a *applyAttempt) parsedDocuments() []*reader.Document {
@@ -392,14 +396,27 @@ func (a *applyAttempt) describe(after *catalog.State) (*api.Applied, error) {
 	}
 	neighbors := review.NewNeighbors(list, lookUp, a.parsedDocuments()...)
 
+	var deployed []*config.API
+	for _, d := range a.documents {
+		if !d.unchanged {
+			deployed = append(deployed, d.doc.API)
+		}
+	}
+	effects := a.s.deployEffects(a.r, a.before, deployed, a.deleted).BySubject()
+	for _, key := range a.deleted {
+		if effects[key] != nil {
+			a.deletionWarnings[key] = append(a.deletionWarnings[key], effects[key].At("$")...)
+		}
+	}
+
 	response := &api.Applied{
-		DeletionWarnings: a.owed,
+		DeletionWarnings: a.deletionWarnings,
 		Documents:        make([]api.AppliedDocument, len(a.documents)),
 		Deleted:          append([]string{}, a.deleted...),
 		Pending:          []string{},
 	}
 	for i, d := range a.documents {
-		warnings := slices.Concat(d.doc.Warnings, d.aboutUnits, d.warnings(d.doc, true, neighbors))
+		warnings := slices.Concat(d.doc.Warnings, d.aboutUnits, d.warnings(d.doc, true, neighbors, effects[d.doc.API.Key]))
 		out := &response.Documents[i]
 		out.Saved = d.respond(d.doc, Saved{}, false, warnings)
 		out.Unchanged = &d.unchanged

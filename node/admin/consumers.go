@@ -229,6 +229,8 @@ func (s *server) putConsumer(r *request) (any, error) {
 		sold.warnings(),
 		s.consumerWarnings(r, consumer, &put),
 		s.trialWarnings(r, before, consumer),
+		s.editWarnings(r, before, consumer),
+		r.nullWarnings(keptConsumerFields(consumer)...),
 	)
 	out.Pending = pending
 	return out, nil

@@ -63,6 +63,10 @@ func (s *server) importConsumers(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	effects, err := s.importEffects(r, key, list)
+	if err != nil {
+		return nil, err
+	}
 
 	done, err := s.Control.TakeIn(r.Context(), key, list, r.query.is("dryRun"))
 	if err != nil {
@@ -75,6 +79,7 @@ func (s *server) importConsumers(r *request) (any, error) {
 	warnings := s.importWarnings(r, key, list)
 	warnings = append(warnings, sold...)
 	warnings = append(warnings, trials...)
+	warnings = append(warnings, effects...)
 	return describeImport(list, done, warnings), nil
 }
 
@@ -402,6 +407,9 @@ func (ir *importReader) body() error {
 	return err
 }
 
+// absentPlan tells a row without a plan from one whose plan is null. It is not UTF-8, so no JSON decodes to it.
+const absentPlan = "\xff"
+
 func (ir *importReader) consumers() error {
 	if token, err := ir.dec.Token(); err != nil || token != json.Delim('[') {
 		return errors.New("consumers must be a list")
@@ -416,17 +424,25 @@ func (ir *importReader) consumers() error {
 	}
 
 	var row api.ConsumerRow
+	var plan string
 	for ir.dec.More() {
-		row = api.ConsumerRow{}
+		plan = absentPlan
+		row = api.ConsumerRow{Plan: &plan}
 		ir.source.N = maxImportValueBytes
 		if err := ir.dec.Decode(&row); err != nil {
 			return fmt.Errorf("consumers[%d]: %s", len(ir.list), strings.TrimPrefix(err.Error(), "json: "))
+		}
+
+		nullPlan := row.Plan == nil
+		if plan == absentPlan {
+			row.Plan = nil
 		}
 
 		consumer := catalog.ConsumerImport{ID: row.ID}
 		if len(ir.problems) < maxListed { // beyond that, the import fails and further problems are not reported
 			consumer = consumerImport(&row, ir.now, bad)
 		}
+		consumer.NullPlan = nullPlan
 		ir.list = append(ir.list, consumer)
 	}
 
@@ -477,11 +493,15 @@ func (s *server) moveConsumers(r *request) (any, error) {
 		return nil, err
 	}
 
+	warnings, err := s.moveWarnings(r, key, *to)
+	if err != nil {
+		return nil, err
+	}
 	moved, late, err := s.Control.MoveConsumers(r.Context(), key, *to)
 	if errors.Is(err, ErrNotFound) {
 		return nil, notFound("API %q or product %q does not exist", key, printable(*to))
 	} else if err != nil {
 		return nil, err
 	}
-	return api.MovedConsumers{Moved: moved, Pending: append([]string{}, late...)}, nil
+	return api.MovedConsumers{Moved: moved, Pending: append([]string{}, late...), Warnings: warnings}, nil
 }

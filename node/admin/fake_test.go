@@ -333,11 +333,13 @@ func (f *fakeControl) Listen() (<-chan api.Event, func()) {
 
 func (f *fakeControl) SupportsChangeSets(context.Context) bool { return true }
 
-func (f *fakeControl) Catalog(ctx context.Context) (*catalog.State, error) {
-	return catalog.NewState(), f.note(ctx, "catalog")
+func (f *fakeControl) Catalog(context.Context) (*catalog.State, error) {
+	return catalog.NewState(), f.err
 }
 
 func (f *fakeControl) Overrides(context.Context, string) []store.Override { return nil }
+
+func (f *fakeControl) StoredOverrides(string) []quota.Override { return nil }
 
 func (f *fakeControl) ChangeOverride(ctx context.Context, c store.OverrideCommand) ([]string, error) {
 	return nil, f.note(ctx, "override %v", c)

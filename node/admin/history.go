@@ -126,6 +126,10 @@ func (s *server) diffRevisions(r *request, entry *catalog.Entry) (any, error) {
 	}
 	if doc, err := formats.Parse(document, reader.Options{}); err == nil {
 		out.Warnings = review.Removals(doc, to.Limits, from.Revision, s.Control.Units(r.Context()))
+		if from.Number == entry.Deployed.Number {
+			effects := s.effectsOfOne(r, entry.Key, doc.API)
+			out.Warnings = append(out.Warnings, effects.At(review.DialectOf(doc).RootPath())...)
+		}
 	}
 
 	for _, change := range diff.changes {

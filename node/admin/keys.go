@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/review"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/formats"
@@ -54,6 +55,7 @@ func (s *server) addKey(r *request, rotate bool) (done api.KeyRotation, err erro
 		return done, noConsumer(add.Owner, add.ID, err)
 	}
 
+	choseExpiry := add.Expires != catalog.Never
 	if add.Expires, err = policy.Expiry(consumer.Plan, add.Expires); err != nil {
 		return done, invalidInput("the new key", []config.Problem{{Path: "$.expires", Message: err.Error()}})
 	}
@@ -85,6 +87,7 @@ func (s *server) addKey(r *request, rotate bool) (done api.KeyRotation, err erro
 		return done, err
 	}
 
+	before := consumer
 	var keys []api.Key
 	if rotate {
 		consumer, keys, err = s.keysOf(r, add.Owner, add.ID)
@@ -105,6 +108,12 @@ func (s *server) addKey(r *request, rotate bool) (done api.KeyRotation, err erro
 		Prefix:    add.Prefix,
 		CreatedAt: added.CreatedAt,
 		ExpiresAt: added.ExpiresAt,
+	}
+
+	if rotate {
+		c := s.comparison(r, review.Edit)
+		c.AddRotation(before, &consumer.Keys[i], add.Ends, choseExpiry)
+		done.Warnings = append(done.Warnings, c.Findings().At("$")...)
 	}
 
 	done.OldKeys = []api.Key{}

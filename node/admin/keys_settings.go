@@ -138,7 +138,7 @@ func (s *server) putKey(r *request) (any, error) {
 		return nil, err
 	}
 
-	consumer, keys, err := s.keysOf(r, put.Owner, put.ID)
+	changed, keys, err := s.keysOf(r, put.Owner, put.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -147,6 +147,7 @@ func (s *server) putKey(r *request) (any, error) {
 		return nil, noKey(consumer, put.Prefix)
 	}
 	done.Key = keys[i]
+	done.Warnings = slices.Concat(done.Warnings, s.editWarnings(r, consumer, changed), r.nullWarnings(keptKeyFields(k)...))
 	return done, nil
 }
 

@@ -19,6 +19,8 @@ import (
 type Overrides interface {
 	// Overrides lists the overrides of a live API or product. It only consults the local replica.
 	Overrides(ctx context.Context, key string) []store.Override
+	// StoredOverrides is like Overrides, but saves the time to look up the callers' names.
+	StoredOverrides(key string) []quota.Override
 	// ChangeOverride sets or removes an override, and returns the members that have not confirmed the change.
 	ChangeOverride(ctx context.Context, c store.OverrideCommand) (pending []string, err error)
 }

@@ -92,6 +92,7 @@ func (r *request) object(limit int64, fields ...field) (problems []config.Proble
 	if err := checkJSON(raw); err != nil {
 		return nil, err
 	}
+	r.commandBody = raw
 	return decode(raw, fields), nil
 }
 

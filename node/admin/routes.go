@@ -44,6 +44,8 @@ type request struct {
 	// interrupt.
 	deadline time.Time
 	memory   *memory.Reservation
+	// commandBody is the JSON that the object method has read.
+	commandBody []byte
 	// unread is set if the handler has stopped before the end of the body.
 	unread bool
 	// turn, if set, is the queue in which the request occupies a slot.

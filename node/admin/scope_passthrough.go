@@ -235,6 +235,7 @@ func (c scopedControl) SharesLabelValue(key, label, value string, visible func(p
 //   - Catalog, Units and View: handlers look up names that are in scope, and check any others that they find.
 //   - Deployable and URLOwner: conflictWarnings redacts or skips foreign names.
 //   - SecretsFor: checkSecrets mentions only the document's own references.
+//   - StoredOverrides: a review.Comparison looks up only the consumers that the request changes.
 //   - FindCaller and FindKeys: findCaller and findKey check the owner, and usageReport leaves that to Usage.
 //   - RunningUsage: the result only goes into Usage, which is filtered.
 //   - Listen and RecentEvents: each event passes through eventFilter.
@@ -243,6 +244,10 @@ func (c scopedControl) SharesLabelValue(key, label, value string, visible func(p
 
 func (c scopedControl) Catalog(ctx context.Context) (*catalog.State, error) {
 	return c.node.Catalog(ctx)
+}
+
+func (c scopedControl) StoredOverrides(key string) []quota.Override {
+	return c.node.StoredOverrides(key)
 }
 
 func (c scopedControl) Units(ctx context.Context) *currency.Index {

@@ -33,7 +33,7 @@ func TestUsageQuery(t *testing.T) {
 		"a strange day":    {query{"domain": "a", "from": "20.12.2026"}, "?from", ""},
 		"a strange zone":   {query{"domain": "a", "timeZone": "Mars"}, "?timeZone", ""},
 		"one window":       {query{"domain": "a", "window": "86400", "month": "2026-12"}, "2026-12-01T00:00:00Z", "2027-01-01T00:00:00Z"},
-		"a strange window": {query{"domain": "a", "window": "1d"}, "?window", ""},
+		"a strange window": {query{"domain": "a", "window": "fortnight"}, "?window", ""},
 		"a strange column": {query{"domain": "a", "by": "consumer", "columns": "plan,colour"}, "?columns", ""},
 		"columns by day":   {query{"domain": "a", "by": "day", "columns": "plan"}, "?columns", ""},
 		"a strange group":  {query{"domain": "a", "by": "colour"}, "?by", ""},

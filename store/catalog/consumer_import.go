@@ -18,6 +18,8 @@ type ConsumerImport struct {
 	Name, Plan string
 	Labels     []Label
 	Keep       ConsumerFields
+	// NullPlan records that the plan is kept because the client sent null. It is not encoded.
+	NullPlan bool
 	// Suspension requires feature level 7 unless it is SuspensionKept.
 	Suspension Suspension
 	// ClearLabels names labels to delete unless Labels sets them. It is not encoded, because PlanConsumerImport
@@ -273,6 +275,23 @@ func (s *State) PlanConsumerImport(
 		}
 	}
 	return rest, changes, faults
+}
+
+// PreviewImport returns an existing consumer as an import entry would leave it, which is unchanged if the entry is
+// rejected.
+func (s *State) PreviewImport(old *Consumer, in ConsumerImport) *Consumer {
+	in.Existing = &ExistingKeys{Keep: in.Existing != nil && in.Existing.Keep} // only the real import records anything
+	in.Keys = slices.DeleteFunc(slices.Clone(in.Keys), old.ownsKey)
+	in.resolve(old)
+	if _, err := in.resolveExpiries(old); err != nil {
+		return old
+	}
+
+	updated, err := s.imported(old, old.Owner, &in, 0)
+	if err != nil {
+		return old
+	}
+	return updated
 }
 
 // resolve adapts the entry to the current consumer, which may be nil. It turns ClearLabels into deletions. It

@@ -21,6 +21,11 @@ type Apply struct {
 	// among Documents.
 	Delete []string `json:"delete,omitempty"`
 	Prune  bool     `json:"prune,omitempty"`
+	// Unchanged has the ETags, by name, of the documents that are left out because a dry run found them unchanged. If
+	// Complete is set, the token's scope must contain nothing that the request doesn't name. Either condition fails with
+	// HTTP 412. Releases before 1.2.1 reject these fields with HTTP 400.
+	Unchanged map[string]string `json:"unchanged,omitempty"`
+	Complete  bool              `json:"complete,omitempty"`
 }
 
 // ApplyDocument is one API or product in an Apply.

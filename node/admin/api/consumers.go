@@ -134,6 +134,8 @@ type MovedConsumers struct {
 	// Pending lists the members that have not applied the move. If there are any, the consumers' existing usage
 	// does not yet count toward the product's quotas, and the request should be retried.
 	Pending []string `json:"pending"`
+	// Warnings says what the consumers have lost by moving.
+	Warnings []config.Problem `json:"warnings,omitempty"`
 }
 
 // DeletedConsumer and DeletedKey are the responses to deletions.

@@ -3,9 +3,7 @@ package review
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
-	"sync"
 
 	"github.com/tollgate/tollgate/node/admin/describe"
 	"github.com/tollgate/tollgate/store/catalog"
@@ -14,8 +12,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// This file warns about deploys that cost existing customers their plan, balance, individual limit or access. Each warning
-// describes a change from the live revision, so `apply --strict` passes again once the change is live.
+// This file warns about a deploy's effects that a Comparison cannot see, because they concern balances, or callers that
+// need not be consumers.
 
 // customerCheck compares a document that is being deployed with the live revision.
 type customerCheck struct {
@@ -24,20 +22,13 @@ type customerCheck struct {
 	Dialect
 	next *config.API
 	// limits is next.AllLimits().
-	limits []quota.Limit
-	live   catalog.Revision
-	// previous is the live document, or nil if there is none or it can't be parsed.
-	previous *config.API
-	// catalog returns the consumers. Most deploys never call it.
-	catalog  func() (*catalog.State, error)
+	limits   []quota.Limit
+	live     catalog.Revision
 	warnings []config.Problem
 }
 
-// customerWarnings returns the warnings about a deploy's effect on customers. The before argument is the result of
-// parseEarlier.
-func (r *Reviewer) customerWarnings(
-	ctx context.Context, doc *reader.Document, live catalog.Revision, before []parsedRevision,
-) []config.Problem {
+// customerWarnings returns the warnings about a deploy's effect on customers.
+func (r *Reviewer) customerWarnings(ctx context.Context, doc *reader.Document, live catalog.Revision) []config.Problem {
 	c := &customerCheck{
 		Reviewer: r,
 		ctx:      ctx,
@@ -45,13 +36,9 @@ func (r *Reviewer) customerWarnings(
 		next:     doc.API,
 		limits:   doc.API.AllLimits(),
 		live:     live,
-		catalog:  sync.OnceValues(func() (*catalog.State, error) { return r.Customers.Catalog(ctx) }),
-	}
-	if len(before) > 0 && before[0].number == live.Number {
-		c.previous = before[0].doc.API
 	}
 
-	for _, check := range []func() error{c.lockedOut, c.removedPlans, c.removedPrepaid, c.orphanedOverrides} {
+	for _, check := range []func() error{c.changedLimits, c.removedPrepaid, c.orphanedOverrides} {
 		if err := check(); err != nil { // --strict must not pass just because the answer is unknown
 			c.warn("cannot check how this deploy affects existing consumers: %v", err)
 			break
@@ -64,97 +51,30 @@ func (c *customerCheck) warn(format string, args ...any) {
 	c.warnings = append(c.warnings, describe.Problemf(c.RootPath(), format, args...))
 }
 
-// lockedOut warns about the own consumers of the APIs that a product starts to sell exclusively.
-func (c *customerCheck) lockedOut() error {
-	product := c.next.Product
-	if product == nil || !product.Exclusive {
+// changedLimits warns about the limits that change their meaning, although their callers need not be consumers.
+func (c *customerCheck) changedLimits() error {
+	units := c.Limits.Units(c.ctx)
+	live := units.API(c.next.Key)
+	if live == nil {
 		return nil
 	}
-	state, err := c.catalog()
-	if err != nil {
-		return err
+	apis := []*config.API{live}
+	if live.Product != nil {
+		apis = units.APIsOf(live.Product)
 	}
 
-	includes := product.Index()
-	wasExclusive := func(string) bool { return false }
-	if offer := c.live.Offer; offer != nil && offer.Exclusive {
-		wasExclusive = offer.Index()
+	next := make(map[quota.LimitName]*quota.Limit, len(c.limits))
+	for i := range c.limits {
+		next[c.limits[i].Name()] = &c.limits[i]
 	}
-
-	for _, summary := range state.Summaries() {
-		if !c.InScope(summary.Key) || !describe.IsAPI(&summary) || !includes(summary.Key) || wasExclusive(summary.Key) {
+	for _, was := range c.live.Limits {
+		is := next[was.Name()]
+		if is == nil || was.Shadow || countsConsumers(&was) {
 			continue
 		}
-
-		consumers := 0
-		state.EachConsumerOf(summary.Key, func(*catalog.Consumer) bool {
-			consumers++
-			return true
-		})
-		if consumers > 0 {
-			c.warn(
-				"exclusive: true locks out %s of API %q, whose keys will get HTTP 403; "+
-					"to keep them as customers, run tollgate consumers move %[2]s %s",
-				describe.Consumers(consumers), summary.Key, c.next.Key)
+		if change := redefinition(&was, is, was.Max, is.Max, apis); change != "" {
+			c.warn("this deploy changes the limit %q: %s", units.OfLimit(live.Key, &was).SpellLimit(&was, was.Max), change)
 		}
-	}
-	return nil
-}
-
-// removedPlans warns about the consumers whose plan is removed or renamed, or no longer has any limits.
-func (c *customerCheck) removedPlans() error {
-	counts := map[string]int{}
-	addRemoved := func(before, after []string) {
-		for _, name := range before {
-			if !slices.Contains(after, name) {
-				counts[name] = 0
-			}
-		}
-	}
-
-	limited := describe.Plans(c.live.Limits)
-	addRemoved(limited, describe.Plans(c.limits))
-	if c.previous != nil {
-		addRemoved(c.previous.PlanNames(), c.next.PlanNames())
-	}
-	if len(counts) == 0 {
-		return nil
-	}
-
-	state, err := c.catalog()
-	if err != nil {
-		return err
-	}
-	key := c.next.Key
-	sellsThisAPI := func(offer *config.Offer) bool { return offer != nil && c.next.Product == nil && offer.Includes(key) }
-	for _, summary := range state.Summaries() {
-		affected := summary.Key == key || sellsThisAPI(summary.Offer)
-		if !affected || !c.InScope(summary.Key) {
-			continue
-		}
-
-		state.EachConsumerOf(summary.Key, func(consumer *catalog.Consumer) bool {
-			// An API's limits keep applying the plans of the consumers that moved to a product.
-			movedWithPlan := consumer.Former == key && slices.Contains(limited, consumer.Plan)
-			if _, removed := counts[consumer.Plan]; removed && (consumer.Owner == key || movedWithPlan) {
-				counts[consumer.Plan]++
-			}
-			return true
-		})
-	}
-
-	for _, name := range slices.Sorted(maps.Keys(counts)) {
-		if counts[name] == 0 {
-			continue
-		}
-		removed := "the plan"
-		if slices.Contains(c.next.PlanNames(), name) {
-			removed = "the limits of the plan"
-		}
-		c.warn(
-			"this deploy removes %s %q, which leaves %s with only the base limits; "+
-				"keep the plan until you have moved them to another (tollgate consumers %s --plan %[2]s)",
-			removed, describe.Printable(name), describe.Consumers(counts[name]), key)
 	}
 	return nil
 }

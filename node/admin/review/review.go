@@ -2,6 +2,8 @@
 // drops, the customers who lose their plan or access, and its conflicts with products and regions. Each warning uses
 // the terms and paths of the document's own format (see Dialect).
 //
+// A [Comparison] finds the effects of any change on existing consumers, whether it is a deploy, a restore or an edit.
+//
 // A review changes nothing. It compares parsed documents, and leaves HTTP and authorization to package admin.
 package review
 
@@ -20,8 +22,6 @@ import (
 // Customers reads what a deploy can take away from consumers. A Reviewer calls it only if the deploy may affect them,
 // and from one goroutine.
 type Customers interface {
-	// Catalog returns a private copy of all APIs, products and consumers.
-	Catalog(ctx context.Context) (*catalog.State, error)
 	// Balances returns the balances of up to n of a product's consumers whose IDs follow after, sorted by ID.
 	Balances(ctx context.Context, product, after string, n int) (list []quota.Balance, prepaid bool, err error)
 	// Overrides lists the individual limits at a live API or product.
@@ -43,8 +43,6 @@ type Reviewer struct {
 	Customers Customers
 	Limits    Limits
 	Neighbors *Neighbors
-	// InScope reports whether a warning may mention an API or product in the catalog, or count its consumers.
-	InScope func(name string) bool
 	// Parse parses a stored revision with the node's options, or returns nil.
 	Parse func(catalog.Revision) *reader.Document
 }
@@ -58,6 +56,8 @@ type Change struct {
 	Live, Draft catalog.Revision
 	// Deploy is false if the document only becomes the draft, which affects neither customers nor counters.
 	Deploy bool
+	// Effects holds what a Comparison has found about the deploy of this document.
+	Effects Findings
 }
 
 // Warnings returns the warnings about a change, starting with those that affect customers.
@@ -69,7 +69,7 @@ func (r *Reviewer) Warnings(ctx context.Context, change Change) []config.Problem
 	var aboutCustomers []config.Problem
 	var counted func(quota.LimitName) string
 	if change.Deploy {
-		aboutCustomers = r.customerWarnings(ctx, doc, change.Live, before)
+		aboutCustomers = append(change.Effects.At(d.RootPath()), r.customerWarnings(ctx, doc, change.Live)...)
 		counted = r.countedQuotas(ctx, d)
 	}
 

@@ -58,24 +58,38 @@ func (r *regionPlan) planAtomic(changes []*plannedChange, fileErrs []error) erro
 
 // executeAtomic makes all planned changes, or none.
 func (r *regionPlan) executeAtomic() error {
-	var changed []*plannedChange
-	var deleted []string
+	var changed, unchanged []*plannedChange
+	request := api.Apply{Unchanged: map[string]string{}, Complete: r.options.Prune}
 	for _, p := range r.changes {
 		switch p.Action {
 		case actionDelete:
-			deleted = append(deleted, p.Key)
+			request.Delete = append(request.Delete, p.Key)
 		case actionCreate, actionUpdate:
 			changed = append(changed, p)
+		case actionNone:
+			unchanged = append(unchanged, p)
+			request.Unchanged[p.Key] = p.etag
 		}
 	}
 
-	if changed != nil || deleted != nil {
-		done, err := r.send(api.Apply{Documents: documentsToApply(changed), Delete: deleted}, false)
+	if r.hasChanges() {
+		sent := changed
+		request.Documents = documentsToApply(sent)
+		done, err := r.send(request, false)
+		if client.HasStatus(err, http.StatusBadRequest) { // release 1.2.0 checks only the documents that it receives
+			sent = slices.Concat(changed, unchanged)
+			done, err = r.send(api.Apply{Documents: documentsToApply(sent), Delete: request.Delete}, false)
+		}
 		if err != nil {
-			return r.explainRejection(err, changed, nil)
+			return r.explainRejection(err, sent, nil)
 		}
 		for i, p := range changed {
 			p.recordDeploy(&done.Documents[i].Saved)
+		}
+		for _, p := range r.changes {
+			if warnings := done.DeletionWarnings[p.Key]; warnings != nil { // a consumer may have signed up in the meantime
+				p.Warnings = warnings
+			}
 		}
 	}
 

@@ -82,7 +82,7 @@ func (r *regionPlan) planDeletes(apis []catalog.Summary, fileByKey map[string]st
 			r.changes = append(r.changes, &plannedChange{
 				Key:            key,
 				Action:         actionDelete,
-				Warnings:       []config.Problem{},
+				Warnings:       r.deletionWarnings(key),
 				deletesProduct: isProduct,
 			})
 		}
@@ -96,6 +96,19 @@ func (r *regionPlan) planDeletes(apis []catalog.Summary, fileByKey map[string]st
 		prune(summary.Key, false)
 	}
 	return nil
+}
+
+// deletionWarnings warns if an API or product has consumers, which the nodes of an older cluster don't report.
+func (r *regionPlan) deletionWarnings(key string) []config.Problem {
+	var consumers []api.Consumer
+	err := r.region.Get(r.ctx, api.ConsumersPath(key), url.Values{"limit": {"1"}}, &consumers)
+	switch {
+	case err != nil:
+		return []config.Problem{{Path: "$", Message: fmt.Sprintf("cannot check whether %q has consumers: %v", key, err)}}
+	case len(consumers) > 0:
+		return []config.Problem{{Path: "$", Message: fmt.Sprintf("deleting %q also deletes its consumers and their API keys", key)}}
+	}
+	return []config.Problem{}
 }
 
 // planOne plans one spec's change with a dry run.

@@ -87,7 +87,7 @@ function keysForm({ domain, consumer: c }, { ask, failed }, done) {
   const [expires, asked] = expiresField();
   async function issue(path, more) {
     const made = await post(pathOf(domain, c.id) + path, { ...asked(), ...more });
-    if (made.pending?.length) announce("The key was created.", made);
+    if (made.pending?.length || made.warnings) announce("The key was created.", made);
     await done().catch(failed); // the key must be shown even if the page cannot be redrawn
     await reveal(made.key, ask);
   }

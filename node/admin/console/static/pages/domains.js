@@ -1,6 +1,6 @@
 import { call, domain as at, get } from "../api.js";
 import { el, paged, say, table } from "../dom.js";
-import { broken, link, named, number, urls } from "../text.js";
+import { broken, link, named, number, sentence, urls } from "../text.js";
 import { consumers } from "./consumers.js";
 import { difference, history, publish } from "./history.js";
 import { taking } from "./import.js";
@@ -50,7 +50,9 @@ export async function domain(context, key, part = "") {
   const d = (await get("/v1/domains")).find(has) ?? (await get("/v1/products")).find(has);
   if (!d) return el("div", { class: "card", role: "alert" }, el("h1", {}, "Not found"), el("p", {}, `There is no API named ${key}.`), el("a", { href: "#/domains" }, "All APIs"));
   const remove = async () => {
-    const typed = await ask(`Delete ${key}?`, `The ${d.apis ? "product" : "API"} will be deleted from all nodes, along with its quotas, consumers and history.`, "Delete it", { danger: true, input: `Type ${key} to confirm` });
+    const { warnings } = await call("DELETE", `${at(key)}?dryRun=true`).catch(() => ({})); // the deletion reports any error
+    const more = warnings && el("div", {}, warnings.map((w) => el("p", { class: "warn" }, sentence(w.message))));
+    const typed = await ask(`Delete ${key}?`, `The ${d.apis ? "product" : "API"} will be deleted from all nodes, along with its quotas, consumers and history.`, "Delete it", { danger: true, more, input: `Type ${key} to confirm` });
     if (typed === null) return;
     if (typed !== key) return say(`Nothing was deleted, because the name did not match ${key}.`, "warn");
     try {

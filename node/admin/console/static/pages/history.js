@@ -22,7 +22,7 @@ export async function publish(d, revision, { ask, failed, reload }) {
     const back = d.deployedRevision > revision;
     if (!await ask(`Make revision ${revision} live?`, d.deployedRevision ? `It will replace revision ${d.deployedRevision}, which is serving clients now.` : "", back ? "Roll back" : "Make it live", { more })) return;
     const saved = await post(at(d.key) + "/deploy", revision === d.draftRevision ? {} : { revision });
-    say(`Revision ${saved.revision} is live${back ? " again" : ""}.${waiting(saved)}${(saved.warnings ?? []).map((w) => ` ${sentence(w.message)}`).join("")}`);
+    say(`Revision ${saved.revision} is live${back ? " again" : ""}.${waiting(saved)}${(saved.warnings ?? []).map((w) => ` ${sentence(w.message)}`).join("")}`, saved.warnings?.length ? "warn" : "good");
     reload();
   } catch (error) {
     failed(error);
