@@ -4,16 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"net"
+	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/tollgate/tollgate/cluster/clusterpb"
-	"github.com/tollgate/tollgate/cluster/pki"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/errclass"
 )
@@ -99,6 +96,11 @@ func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (
 		m.Voter = existing.Voter // a restart doesn't change the voter status
 	}
 
+	displaced, err := c.displacedBy(ctx, m, servers)
+	if err != nil {
+		return 0, err
+	}
+
 	fresh := existing == nil
 	if m.ID != c.cfg.ID || !announce { // the leader doesn't need to identify itself
 		fresh, err = c.checkJoiner(ctx, m, servers, announce)
@@ -119,6 +121,13 @@ func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (
 		servers = c.store.Servers()
 	}
 
+	if displaced != nil {
+		if err := c.clearAddress(*displaced, servers.Index); err != nil {
+			return 0, err
+		}
+		servers = c.store.Servers()
+	}
+
 	want := store.Server{ID: m.ID, Address: m.ClusterAddress, Voter: m.Voter}
 	switch {
 	case existing == nil || fresh:
@@ -134,6 +143,33 @@ func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (
 		}
 	}
 	return c.record(ctx, m)
+}
+
+// displacedBy returns the other member that is recorded at m's cluster address, if there is one. Containers can restart
+// with each other's addresses, so that is no conflict if m is a member and the handshake proves that it is there now.
+func (c *Cluster) displacedBy(ctx context.Context, m store.Member, servers store.Servers) (*store.Server, error) {
+	i := slices.IndexFunc(servers.List, func(s store.Server) bool { return s.Address == m.ClusterAddress && s.ID != m.ID })
+	if i < 0 {
+		return nil, nil
+	}
+	holder := &servers.List[i]
+
+	if servers.Find(m.ID) != nil && c.cfg.Transport.occupant(ctx, *holder) == m.ID {
+		return holder, nil
+	}
+	if hasEnded(ctx) {
+		return nil, context.DeadlineExceeded // a timeout is not a rejection
+	}
+	return nil, conflict("cluster address %s belongs to %s: use the address of %s, or remove %s first",
+		holder.Address, holder.ID, m.ID, holder.ID)
+}
+
+// clearAddress replaces a member's address with a placeholder, because Raft allows each address only once. The member
+// keeps its vote, and announces its new address like any other that has moved.
+func (c *Cluster) clearAddress(s store.Server, prev uint64) error {
+	c.cfg.Logger.Info("another member has taken over a member's address", "id", s.ID, "address", s.Address)
+	s.Address = "unknown-" + s.ID // it has no port, so dialing it fails without a DNS query
+	return c.store.Add(s, prev)
 }
 
 // record stores the member's listener addresses if they have changed.
@@ -153,13 +189,6 @@ func (c *Cluster) record(ctx context.Context, m store.Member) (index uint64, err
 func (c *Cluster) checkJoiner(
 	ctx context.Context, m store.Member, servers store.Servers, announce bool,
 ) (fresh bool, err error) {
-	for _, s := range servers.List {
-		if s.Address == m.ClusterAddress && s.ID != m.ID {
-			return false, conflict("cluster address %s belongs to %s: use the address of %s, or remove %s first",
-				s.Address, s.ID, m.ID, s.ID)
-		}
-	}
-
 	existing := servers.Find(m.ID)
 	purpose := forRPC
 	if existing == nil {
@@ -455,62 +484,3 @@ func (c *Cluster) stepDownInTime(ctx context.Context) {
 	case <-time.After(time.Until(deadline) - closeMargin):
 	}
 }
-
-// Survivor describes a member's log during quorum recovery.
-type Survivor struct {
-	store.Server
-	// Index and Term identify the last entry in the member's log.
-	Index, Term uint64
-	// Err is set if the member did not respond.
-	Err error
-}
-
-// Ahead reports whether the survivor's log is more up to date than a log that ends at index and term.
-func (s Survivor) Ahead(index, term uint64) bool {
-	return s.Err == nil && (s.Term > term || (s.Term == term && s.Index > index))
-}
-
-// Survey asks the members for their last log entries on behalf of a stopped member, whose ID is self. The
-// identity argument identifies the cluster. The authority is nil if there is no cluster key.
-func Survey(ctx context.Context, self, identity string, authority *pki.Authority, members []store.Server) []Survivor {
-	t := &Transport{
-		network:   TCP{},
-		id:        self,
-		logger:    slog.New(slog.DiscardHandler),
-		handshake: map[net.Conn]struct{}{},
-		self:      stoppedIdentity(identity),
-	}
-	if authority != nil {
-		t.certificates = &certificates{authority: authority, id: self}
-	}
-
-	peers := newPeers(t)
-	defer func() { _ = peers.close() }() // all RPCs have finished
-
-	responses := make([]Survivor, len(members))
-	var wg sync.WaitGroup
-	for i, m := range members {
-		wg.Go(func() {
-			responses[i] = Survivor{Server: m}
-			identity, err := identify(ctx, t, peers, m.ID, m.Address, forRPC, &clusterpb.IdentifyRequest{Asker: self, Log: true})
-			switch {
-			case err != nil:
-				responses[i].Err = err
-			case identity.GetId() != m.ID || identity.GetFresh():
-				responses[i].Err = errors.New("it has none of the cluster's data")
-			default:
-				responses[i].Index = max(identity.GetLastIndex(), identity.GetAppliedIndex())
-				responses[i].Term = identity.GetLastTerm()
-			}
-		})
-	}
-
-	wg.Wait()
-	return responses
-}
-
-// stoppedIdentity is the Identity of a stopped node.
-type stoppedIdentity string
-
-func (a stoppedIdentity) Identity() string { return string(a) }
-func (stoppedIdentity) Fresh() bool        { return false }

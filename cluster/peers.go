@@ -231,11 +231,25 @@ func (c *Cluster) Meet(ctx context.Context, id, addr string) error {
 	return nil
 }
 
-// MeetAll calls Meet for every member at its configured address.
+// MeetAll calls Meet for every member at its configured address. Members may have exchanged addresses, so it also meets
+// any member that it finds at another's address, including this node's previous one.
 func (c *Cluster) MeetAll(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
+	defer cancel()
+
+	servers := c.store.Servers()
 	var wg sync.WaitGroup
-	for _, s := range c.store.Servers().List {
+	for _, s := range servers.List {
 		wg.Go(func() { _ = c.Meet(ctx, s.ID, s.Address) }) // other members may still respond
+		if s.Address == c.cfg.Address {
+			continue
+		}
+
+		wg.Go(func() {
+			if id := c.cfg.Transport.occupant(ctx, s); id != s.ID && servers.Find(id) != nil {
+				_ = c.Meet(ctx, id, s.Address)
+			}
+		})
 	}
 	wg.Wait()
 }

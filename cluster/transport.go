@@ -324,6 +324,21 @@ func (t *Transport) dialAt(ctx context.Context, id, addr string, purpose byte) (
 	return conn, nil
 }
 
+// occupant returns the ID of the node that responds at a member's recorded address. It returns "" if none does, or if
+// that node belongs to another cluster.
+func (t *Transport) occupant(ctx context.Context, s store.Server) string {
+	conn, err := t.dialAt(ctx, s.ID, s.Address, forRPC)
+	if err == nil {
+		conn.Close()
+		return s.ID
+	}
+
+	if other, ok := errors.AsType[*wrongNodeError](err); ok {
+		return other.id
+	}
+	return ""
+}
+
 func (t *Transport) sendHandshake(ctx context.Context, c net.Conn, id string, purpose byte) (net.Conn, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		if err := c.SetDeadline(deadline); err != nil {
