@@ -168,6 +168,7 @@ func Open(cfg Config) *Cluster {
 
 	c.wg.Go(func() { c.watchLeader(ctx) })
 	c.wg.Go(func() { c.watchMembership(ctx) })
+	c.wg.Go(func() { c.probeDisk(ctx) })
 	c.wg.Go(func() { c.watchLevel(ctx) })
 	c.wg.Go(func() { c.watchDigests(ctx) })
 	c.wg.Go(func() { c.watchHolders(ctx) })

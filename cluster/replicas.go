@@ -12,6 +12,7 @@ import (
 
 	"github.com/tollgate/tollgate/cluster/clusterpb"
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/log/clocks"
 )
 
 const (
@@ -54,7 +55,7 @@ func (c *Cluster) checkpoint(ctx context.Context) {
 		return
 	}
 
-	if behind := c.store.TimeBehind(); behind > clockSpread {
+	if behind := c.store.TimeBehind(); behind.Milliseconds() > clocks.Spread {
 		c.cfg.Logger.Warn("cluster time is paused and no quota window can end, because a previous leader's clock was far ahead of this one's",
 			"untilSeconds", behind.Seconds())
 	}
@@ -243,79 +244,40 @@ func (o *PeerClient) End(ctx context.Context, id, addr string) (end store.End, o
 	return store.End{Term: identity.GetLastTerm(), Index: identity.GetLastIndex()}, true
 }
 
-const (
-	// clockSpread is how far a new leader's clock may differ from the other voters' before the leader corrects
-	// for it.
-	clockSpread = time.Second
-	// clockWait limits how long a new leader waits for the other voters' clocks. Requests that need the log are
-	// delayed in the meantime.
-	clockWait = 300 * time.Millisecond
-)
+// clockWait limits how long a leader waits for the other voters' clocks. At the start of a term, requests that need the
+// log are delayed in the meantime.
+const clockWait = 300 * time.Millisecond
 
-// ClockOffset implements store.Others. The offset is 0 unless the leader's clock is far from the other voters'.
-// A fast clock would end quota windows early, and a slow one would freeze cluster time until it caught up. The
-// offset is known once a majority has reported its clocks.
-func (o *PeerClient) ClockOffset(members []store.Server) (offset time.Duration, known bool) {
-	ahead := o.askClocks(members)
-	if ahead == nil {
-		return 0, false
-	}
-
-	offset = medianOffset(ahead)
-	if offset != 0 {
-		o.transport.logger.Warn("this node's clock is far from the other voters'; using their time while it is the leader",
-			"aheadSeconds", (-offset).Seconds(), "allowedSeconds", clockSpread.Seconds())
-	}
-	return offset, true
-}
-
-// medianOffset returns the median of the clocks' offsets from this node's clock, or 0 if the median is within
-// clockSpread. For an even number of clocks it picks the lower median, because a slow clock only rejects
-// requests for a while, whereas a jump forward admits too many.
-func medianOffset(ahead []time.Duration) time.Duration {
-	slices.Sort(ahead)
-	if median := ahead[(len(ahead)-1)/2]; median.Abs() > clockSpread {
-		return median
-	}
-	return 0
-}
-
-// askClocks returns the offset of each voter's clock from this node's clock, including an entry for this node.
-// It returns nil if no majority responds in time. It returns as soon as a majority agrees, so it doesn't wait
-// for a voter that is down, such as the previous leader.
-func (o *PeerClient) askClocks(members []store.Server) []time.Duration {
+// Clocks implements store.Others. It returns as soon as a majority agrees, so it doesn't wait for a voter that is down,
+// such as the previous leader.
+func (o *PeerClient) Clocks(members []store.Server, now time.Time) clocks.Survey {
 	ctx, cancel := context.WithTimeout(context.Background(), clockWait)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 
 	voters := slices.DeleteFunc(members, func(s store.Server) bool { return !s.Voter })
-	responses := make(chan []time.Duration, len(voters)) // each has one element, or none
+	responses := make(chan []int64, len(voters)) // each has one element, or none
 	for _, s := range voters {
-		wg.Go(func() { responses <- o.askClock(ctx, s) })
+		wg.Go(func() { responses <- o.askClock(ctx, s, now) })
 	}
 
-	var known []time.Duration
+	survey := clocks.Survey{Voters: len(voters)}
 	for range voters {
-		known = append(known, <-responses...)
-		if len(known) > len(voters)/2 && slices.Max(known)-slices.Min(known) <= clockSpread {
+		survey.Clocks = append(survey.Clocks, <-responses...)
+		if survey.Agrees() {
 			break
 		}
 	}
-
-	if len(known) <= len(voters)/2 {
-		return nil
-	}
-	return known
+	return survey
 }
 
-// askClock returns one voter's clock offset, or nil if the voter doesn't respond.
-func (o *PeerClient) askClock(ctx context.Context, s store.Server) []time.Duration {
+// askClock returns what a voter's clock showed when this node's showed now, or nil if the voter doesn't respond in time.
+func (o *PeerClient) askClock(ctx context.Context, s store.Server, now time.Time) []int64 {
 	if s.ID == o.transport.id {
-		return []time.Duration{0}
+		return []int64{now.UnixMilli()}
 	}
 
-	sent := o.clock()
 	peer, err := o.peers.at(s.ID, s.Address)
 	if err != nil {
 		return nil
@@ -325,6 +287,9 @@ func (o *PeerClient) askClock(ctx context.Context, s store.Server) []time.Durati
 		return nil
 	}
 
-	halfRoundTrip := o.clock().Sub(sent) / 2
-	return []time.Duration{time.UnixMilli(identity.GetClock()).Sub(sent.Add(halfRoundTrip))}
+	roundTrip := o.clock().Sub(now).Milliseconds()
+	if roundTrip > clocks.Spread { // this process was paused, so it can't tell when the clock was read
+		return nil
+	}
+	return []int64{identity.GetClock() - roundTrip/2}
 }

@@ -41,6 +41,8 @@ type MemberStatus struct {
 	// ClockAheadSeconds is how far the member's clock is ahead of this node's, accurate to a few milliseconds.
 	// It is nil if the member is unreachable.
 	ClockAheadSeconds *float64 `json:"clockAheadSeconds,omitempty"`
+	// Problem describes a reachable member's slow disk, wrong clock or diverged state. It is empty for a healthy one.
+	Problem string `json:"problem,omitempty"`
 }
 
 // Status queries the status of every member.
@@ -68,9 +70,12 @@ func (c *Cluster) Status(ctx context.Context) Status {
 			m.Version = identity.GetVersion()
 			m.Rules = levelsOf(identity).Latest
 			m.ClockAheadSeconds = &ahead[i]
+			m.Problem = strings.Join(identity.GetProblems(), "; ")
 		}
 		st.Members = append(st.Members, m)
 	}
+
+	noteWrongClocks(st.Members, c.store.LogTime()-c.cfg.Clock().UnixMilli())
 	return st
 }
 
@@ -132,7 +137,7 @@ func (c *Cluster) identity(asker string) *clusterpb.IdentifyResponse {
 		Protocol:      protocol,
 		ClusterId:     c.store.ClusterID(),
 		Fresh:         c.store.Fresh(),
-		AppliedIndex:  c.store.Applied(),
+		AppliedIndex:  c.store.Log.Applied(), // the state machine may be waiting for a slow disk
 		Role:          c.store.Role(),
 		Clock:         c.cfg.Clock().UnixMilli(),
 		AskerRemoved:  asker != "" && leader != "" && isKnownNonMember(c.store.Servers(), asker),
@@ -141,6 +146,7 @@ func (c *Cluster) identity(asker string) *clusterpb.IdentifyResponse {
 		RulesOldest:   uint32(known.Oldest),
 		RulesNewest:   uint32(known.Latest),
 		Version:       c.cfg.Version,
+		Problems:      c.problems(),
 	}
 }
 

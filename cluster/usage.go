@@ -47,7 +47,9 @@ func (c *Cluster) watchUsage(ctx context.Context) {
 			c.cfg.Logger.Warn("cannot copy usage records from all members; retrying", "error", err)
 		}
 		if days := c.cfg.UsageDays; days > 0 {
-			if err := c.store.Usage().Expire(c.cfg.Clock().AddDate(0, 0, -days)); err != nil {
+			// A fast clock must not delete records early.
+			now := time.UnixMilli(min(c.cfg.Clock().UnixMilli(), c.store.LogTime()))
+			if err := c.store.Usage().Expire(now.AddDate(0, 0, -days)); err != nil {
 				c.cfg.Logger.Warn("cannot delete old usage records", "error", err)
 			}
 		}

@@ -204,8 +204,10 @@ func (c control) Ready() ([]admin.Check, bool) {
 		{Name: "serving", Problem: n.servingProblem()},
 	}
 
-	if slow := n.store.DiskSlow(); slow != "" {
-		checks = append(checks, admin.Check{Name: "disk", Problem: slow})
+	if hung := n.store.DiskHung(); hung != "" {
+		checks = append(checks, admin.Check{Name: "disk", Problem: hung})
+	} else if slow := n.store.DiskSlow(); slow != "" {
+		checks = append(checks, admin.Check{Name: "disk", Note: slow})
 	}
 	if note := n.brokenFiles(); note != "" {
 		checks = append(checks, admin.Check{Name: "files", Note: note})

@@ -37,10 +37,15 @@ func (n *Node) advanceNotices(ctx context.Context, stage catalog.Notice, advance
 
 	for sleep(ctx, wait) {
 		wait = noticeInterval
+		stamp, err := n.store.Stamp() // fails on a follower
+		if err != nil {
+			continue
+		}
+
 		version := n.store.ExpiryVersion()
-		now := n.cfg.Clock()
+		now := time.UnixMilli(stamp.Time)
 		nothingNew := version == seen && !next.Passed(now.Add(catalog.NoticePeriod))
-		if n.currentPhase() != serving || !n.store.IsLeader() || nothingNew {
+		if n.currentPhase() != serving || nothingNew {
 			continue
 		}
 

@@ -169,6 +169,13 @@ func (m *machine) notifyRules(keys ...string) {
 	m.observer.RulesChanged(all, m.state.level.quotas())
 }
 
+// Time implements log.Machine.
+func (m *machine) Time() int64 {
+	m.counting.RLock()
+	defer m.counting.RUnlock()
+	return m.state.quota.Now()
+}
+
 // Apply implements log.Machine. It stops the machine if a committed entry is corrupt or comes from a newer release.
 func (m *machine) Apply(index, term uint64, payload []byte) any {
 	cmd, err := decode(payload)

@@ -51,7 +51,10 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 	if c.Term == term {
 		s.quota.Advance(c.Time)
 	}
-	s.quota.BeginTerm(term)
+	// The wait for open leases restarts at the term's own first timestamp, which may be much later than the log's time.
+	if c.Term == term || s.level < Level9 {
+		s.quota.BeginTerm(term)
+	}
 	s.slots.Advance(s.quota.Now())
 	if s.level >= Level7 {
 		s.slots.LimitGrants()

@@ -307,3 +307,37 @@ func FuzzDecodeStoreState(f *testing.F) {
 		}
 	})
 }
+
+// TestNewTermKeepsLeases checks that a lease survives a new term's jump in time, even if the term's first entry was
+// stamped in the previous one.
+func TestNewTermKeepsLeases(t *testing.T) {
+	t.Parallel()
+	deploy := catalog.Put(config.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{{Max: 1000, ResetSeconds: 3600}}}, true)
+	submit := func(b quota.Batch) Command {
+		b.Version = Level9.quotas()
+		b.Incarnation = 1
+		return Command{Kind: KindBatches, Leases: leasing, Batches: [][]byte{b.Append(nil)}}
+	}
+
+	s := newState()
+	for i, e := range []struct {
+		term, stampedIn uint64
+		time            int64
+		command         Command
+	}{
+		{1, 1, 1000, Command{Kind: KindCatalog, Catalog: &deploy}},
+		{1, 1, 1000, submit(quota.Batch{Node: "n1", Seq: 1, Takes: []quota.Take{take(1, 1)}})},
+		{1, 1, 1000, submit(quota.Batch{Node: "n1", Seq: 2, Reports: []quota.Report{{Counter: of(1), Want: 20}}})},
+		{2, 1, 1001, Command{Kind: KindCheckpoint}},
+		{2, 2, 60_000, submit(quota.Batch{Node: "n2", Seq: 1, Takes: []quota.Take{take(1000, 1)}})},
+	} {
+		e.command.Level = Level9
+		e.command.Term = e.stampedIn
+		e.command.Time = e.time
+		s.apply(uint64(i+1), e.term, mustDecode(t, e.command.Append(nil)))
+	}
+
+	if got := s.quota.Readings("d", 60_000)[0]; got.Lost != 0 || got.Leased != 20 {
+		t.Errorf("%d units are leased and %d are lost, want 20 and 0", got.Leased, got.Lost)
+	}
+}

@@ -241,9 +241,11 @@ func (s *Store) TimeBehind() time.Duration {
 	if err != nil {
 		return 0
 	}
-	now := read(s, func(st *state) int64 { return st.quota.Now() })
-	return max(0, time.Duration(now-stamp.Time)*time.Millisecond)
+	return max(0, time.Duration(s.LogTime()-stamp.Time)*time.Millisecond)
 }
+
+// LogTime returns the cluster time of the latest entry that this replica has applied, in ms.
+func (s *Store) LogTime() int64 { return s.machine.Time() }
 
 // Proposal is a command that has been submitted to the log.
 type Proposal struct{ *log.Proposal }

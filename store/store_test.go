@@ -16,6 +16,7 @@ import (
 
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/log/clocks"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
@@ -384,7 +385,12 @@ func overwrite(t *testing.T, path, with string) {
 // anHourLate is an Others that eventually reports this node's clock as an hour behind.
 type anHourLate struct{ known atomic.Bool }
 
-func (o *anHourLate) ClockOffset([]Server) (time.Duration, bool) { return time.Hour, o.known.Load() }
+func (o *anHourLate) Clocks(_ []Server, now time.Time) clocks.Survey {
+	if !o.known.Load() {
+		return clocks.Survey{Voters: 1}
+	}
+	return clocks.Survey{Voters: 1, Clocks: []int64{now.Add(time.Hour).UnixMilli()}}
+}
 
 func (*anHourLate) End(context.Context, string, string) (End, bool) { return End{}, false }
 

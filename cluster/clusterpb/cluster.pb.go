@@ -116,8 +116,10 @@ type IdentifyResponse struct {
 	// version is the node's release, for display.
 	Version string `protobuf:"bytes,13,opt,name=version,proto3" json:"version,omitempty"`
 	// last_index and last_term identify the latest entry in the node's log.
-	LastIndex     uint64 `protobuf:"varint,14,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
-	LastTerm      uint64 `protobuf:"varint,15,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
+	LastIndex uint64 `protobuf:"varint,14,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	LastTerm  uint64 `protobuf:"varint,15,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
+	// problems describes what the node knows to be wrong with it, for display.
+	Problems      []string `protobuf:"bytes,16,rep,name=problems,proto3" json:"problems,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -255,6 +257,13 @@ func (x *IdentifyResponse) GetLastTerm() uint64 {
 		return x.LastTerm
 	}
 	return 0
+}
+
+func (x *IdentifyResponse) GetProblems() []string {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
 }
 
 type SubmitFrameRequest struct {
@@ -2571,7 +2580,7 @@ const file_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x0fIdentifyRequest\x12\x14\n" +
 	"\x05asker\x18\x01 \x01(\tR\x05asker\x12#\n" +
 	"\rasker_address\x18\x02 \x01(\tR\faskerAddress\x12\x10\n" +
-	"\x03log\x18\x03 \x01(\bR\x03log\"\xc2\x03\n" +
+	"\x03log\x18\x03 \x01(\bR\x03log\"\xde\x03\n" +
 	"\x10IdentifyResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x1d\n" +
@@ -2590,7 +2599,8 @@ const file_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\aversion\x18\r \x01(\tR\aversion\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x0e \x01(\x04R\tlastIndex\x12\x1b\n" +
-	"\tlast_term\x18\x0f \x01(\x04R\blastTerm\"F\n" +
+	"\tlast_term\x18\x0f \x01(\x04R\blastTerm\x12\x1a\n" +
+	"\bproblems\x18\x10 \x03(\tR\bproblems\"F\n" +
 	"\x12SubmitFrameRequest\x12\x14\n" +
 	"\x05frame\x18\x01 \x01(\fR\x05frame\x12\x1a\n" +
 	"\bperiodic\x18\x02 \x01(\bR\bperiodic\"-\n" +

@@ -340,6 +340,7 @@ func (w *world) injectFault() {
 	case 4: // the machine is suspended, which stops the monotonic clock
 		d := w.between(10, 400)
 		n.pausedUntil = max(n.pausedUntil, w.now) + d
+		n.suspendedAt = max(n.suspendedAt, n.mono())
 		n.suspended += d // the node reads no clock until it resumes
 	case 5:
 		n.partitioned = true

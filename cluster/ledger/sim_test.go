@@ -96,6 +96,8 @@ type world struct {
 	mixed *simMixed
 	// losses is set if the schedule refunds what failed nodes lose; see sim_losses_test.go.
 	losses *simLosses
+	// sick is set if one node has a wrong clock and perhaps a slow disk; see sim_sick_test.go.
+	sick *simSick
 	// singles caches which rules count requests rather than their cost.
 	singles map[uint64]bool
 	// region is set if the world is one of several regions.
@@ -135,6 +137,7 @@ type simNode struct {
 	rate            float64
 	offset          int64 // of the wall clock, ns
 	suspended       int64 // how long the monotonic clock was stopped, ns
+	suspendedAt     int64 // the monotonic clock when it was last stopped, ns
 	lag             int64 // delay of all messages to the node, ns
 	// behind is the time until which a slow disk keeps the node from applying entries. Its batches still get
 	// responses.
@@ -172,7 +175,8 @@ func newWorld(seed uint64, broken mutation) *world {
 		w.setUpMixed()
 		return w
 	}
-	w.faults = w.rng.IntN(4) > 0 || broken != intact
+	hasSickNode := seed >= sickSeeds && seed < admittedOnlySeeds
+	w.faults = w.rng.IntN(4) > 0 || broken != intact || hasSickNode
 	w.params = quota.Params{LeaseMillis: simLeases[w.rng.IntN(len(simLeases))], LongLeaseMillis: uint32(w.rng.IntN(600)), MinLease: 2}
 	if broken == timerFromReceipt { // a response must be able to arrive after the lease expires
 		w.params = quota.Params{LeaseMillis: 60, MinLease: 2}
@@ -195,6 +199,9 @@ func newWorld(seed uint64, broken mutation) *world {
 		w.setUpCommonLeases()
 	}
 	w.start()
+	if hasSickNode {
+		w.sicken()
+	}
 	return w
 }
 
@@ -341,7 +348,7 @@ func (w *world) elect(n *simNode) {
 	if w.region != nil {
 		w.region.lead()
 	}
-	w.base, w.begun = n.wall()/ms, n.clock().mono
+	w.base, w.begun = w.chooseTime(), n.clock().mono
 	for _, one := range w.nodes {
 		w.afterOnNode(one, w.followDelay(one), one.follow)
 	}
@@ -358,8 +365,10 @@ func (w *world) followDelay(n *simNode) int64 {
 	return w.between(0.1, 2)
 }
 
-// stamp returns the cluster time by the leader's clock.
-func (w *world) stamp() int64 { return w.base + (w.leader.clock().mono-w.begun)/ms }
+// stamp returns the cluster time by the leader's clock, which stands still while its machine is suspended.
+func (w *world) stamp() int64 {
+	return w.base + (max(w.leader.mono(), w.leader.suspendedAt)-w.begun)/ms
+}
 
 // canCommit reports whether the leader can commit entries.
 func (w *world) canCommit() bool {
@@ -398,7 +407,7 @@ func (w *world) propose() {
 	e := &simEntry{term: w.term, stamp: w.stamp(), batches: w.pending}
 	e.ends = w.nextWindowEnds(e.stamp)
 	w.inFlight, w.pending = e, nil
-	w.after(w.between(0.5, 3), func() {
+	w.after(w.between(0.5, 3)+w.leaderWriteDelay(), func() {
 		if w.inFlight != e {
 			return
 		}

@@ -84,6 +84,7 @@ func TestSimulationCanFail(t *testing.T) {
 		firstSeed uint64
 		mutations map[string]seededMutation
 	}{
+		{"sick", sickSeeds, sickMutations},
 		{"bucket", bucketSeeds, bucketMutations},
 		{"plans", planSeeds, planMutations},
 		{"upgrade", upgradeSeeds, upgradeMutations},

@@ -64,8 +64,18 @@ func showMembers(status api.ClusterStatus, out *bytes.Buffer) error {
 	if err := cli.Table(out, "ID|ROLE|VOTER|REACHABLE|APPLIED|PROXY|ADMIN|CLUSTER|VERSION|RULES", rows); err != nil {
 		return err
 	}
+	showMemberProblems(status.Members, out)
 	out.WriteString(upgradeProgress(status.Members))
 	return nil
+}
+
+// showMemberProblems prints a line for each member that is running but unhealthy.
+func showMemberProblems(members []api.MemberStatus, out *bytes.Buffer) {
+	for _, m := range members {
+		if m.Problem != "" {
+			fmt.Fprintf(out, "Node %s is unhealthy: %s.\n", cli.Cell(m.ID), cli.Cell(m.Problem))
+		}
+	}
 }
 
 // upgradeProgress describes the progress of a rolling upgrade, or returns "" if all members run the same version.

@@ -382,7 +382,11 @@ func (o *overview) showCluster(out *bytes.Buffer) error {
 		}
 		rows[i] = []string{m.ID, role, lag, m.Version, strconv.FormatUint(uint64(m.Rules), 10), m.ProxyAddress}
 	}
-	return cli.Table(out, "MEMBER|ROLE|LAG|VERSION|RULES|PROXY", rows)
+	if err := cli.Table(out, "MEMBER|ROLE|LAG|VERSION|RULES|PROXY", rows); err != nil {
+		return err
+	}
+	showMemberProblems(o.Cluster.Members, out)
+	return nil
 }
 
 func (o *overview) show(out *bytes.Buffer) error {

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -38,31 +38,44 @@ func (l *Log) Fail(err error) {
 // disk times the writes to the log and stable stores. Raft writes from one goroutine at a time.
 type disk struct {
 	raft.LogStore
-	stable raft.StableStore
-	// busySince is when the current write started, in ns since d.begin, or 0 if no write is in progress.
-	busySince    atomic.Int64
-	begin        time.Time
+	stable       raft.StableStore
+	clock        *runClock
 	writeSeconds prometheus.Observer // observes log writes only
+
+	mu     sync.Mutex
+	writes writeLatency
 }
 
 func newDisk(log raft.LogStore, stable raft.StableStore, writeSeconds prometheus.Observer) *disk {
-	return &disk{LogStore: log, stable: stable, begin: time.Now(), writeSeconds: writeSeconds}
+	return &disk{LogStore: log, stable: stable, clock: newRunClock(), writeSeconds: writeSeconds}
 }
 
-// timed performs a write while recording when it started.
+// timed performs a write and records its duration.
 func (d *disk) timed(op func() error) error {
-	d.busySince.Store(int64(time.Since(d.begin)) + 1)
-	defer d.busySince.Store(0)
-	return op()
+	d.mu.Lock()
+	d.writes.begin(d.clock.now())
+	d.mu.Unlock()
+
+	err := op()
+
+	d.mu.Lock()
+	d.writes.end(d.clock.now())
+	d.mu.Unlock()
+	return err
+}
+
+// latency returns the record of the writes so far.
+func (d *disk) latency() writeLatency {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.writes
 }
 
 // busy returns how long the current write has taken, or 0 if there is none.
 func (d *disk) busy() time.Duration {
-	since := d.busySince.Load()
-	if since == 0 {
-		return 0
-	}
-	return time.Since(d.begin) - time.Duration(since)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.writes.busy(d.clock.now())
 }
 
 // IsMonotonic implements raft.MonotonicLogStore.
@@ -100,13 +113,30 @@ func (l *Log) otherVoters() bool {
 	return slices.ContainsFunc(l.others(), func(m raft.Server) bool { return m.Suffrage == raft.Voter })
 }
 
-// DiskSlow describes the current write if it has exceeded Config.DiskTimeout, and returns "" otherwise.
-func (l *Log) DiskSlow() string {
+// DiskHung describes the current write if it has exceeded Config.DiskTimeout, and returns "" otherwise.
+func (l *Log) DiskHung() string {
 	if busy := l.disk.busy(); l.cfg.DiskTimeout > 0 && busy > l.cfg.DiskTimeout {
 		return fmt.Sprintf("a write to %s has taken %.1f s, more than the --disk-timeout of %v",
 			l.cfg.Dir, busy.Seconds(), l.cfg.DiskTimeout)
 	}
 	return ""
+}
+
+// DiskSlow describes the disk's latency if its recent writes have been slow, and returns "" otherwise.
+func (l *Log) DiskSlow() string {
+	if writes := l.disk.latency(); writes.slow {
+		return fmt.Sprintf("a write to %s takes %.1f s", l.cfg.Dir, writes.latest.Seconds())
+	}
+	return ""
+}
+
+// probeAfter is how long a disk may be idle after a slow write before it should be measured again.
+const probeAfter = 2 * time.Second
+
+// DiskNeedsProbe reports whether it takes another log entry to find out if the disk is slow, or has recovered.
+func (l *Log) DiskNeedsProbe() bool {
+	writes := l.disk.latency()
+	return writes.score > 0 && !writes.writing && l.disk.clock.now()-writes.ended >= probeAfter
 }
 
 // watchDisk logs when the disk hangs. If this node is the leader and another voter could take over, it also
@@ -121,9 +151,10 @@ func (l *Log) watchDisk() {
 		case <-l.closed:
 			return
 		case <-tick.C:
+			l.disk.clock.tick()
 		}
 
-		problem := l.DiskSlow()
+		problem := l.DiskHung()
 		if problem != "" && l.IsLeader() && l.otherVoters() {
 			l.Fail(fmt.Errorf("%w: %s, while this node is the leader", ErrDiskHung, problem))
 			return

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"github.com/tollgate/tollgate/store/log/clocks"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
@@ -53,7 +54,9 @@ func (g *namedPeer) Peer() string               { return g.id }
 // ends implements Others by reporting where each log ends.
 type ends struct{ of atomic.Pointer[[3]*replica] }
 
-func (*ends) ClockOffset([]Server) (time.Duration, bool) { return 0, true }
+func (*ends) Clocks(_ []Server, now time.Time) clocks.Survey {
+	return clocks.Survey{Voters: 1, Clocks: []int64{now.UnixMilli()}}
+}
 
 func (e *ends) End(_ context.Context, id, _ string) (end End, ok bool) {
 	if group := e.of.Load(); group != nil {

@@ -141,7 +141,7 @@ func Open(cfg Config) (*Log, error) {
 		closed:      make(chan struct{}),
 		failed:      make(chan error, 1),
 	}
-	l.stamps = newStamps(cfg.Clock, l.clockOffset)
+	l.stamps = newStamps(cfg.Clock, l.chooseTime)
 
 	db, found, err := openVerified(cfg, l.Halt)
 	if err != nil {
@@ -201,12 +201,15 @@ func (l *Log) Start(m Machine) error {
 			Logger:                logger,
 			ServerAddressProvider: l.network,
 		}),
-		leads:   l.leads,
-		follows: l.isFollowerIn,
-		closed:  l.closed,
-		peers:   map[raft.ServerID]*peerProgress{},
-		gates:   map[raft.ServerID]*gate{},
+		leads:      l.leads,
+		follows:    l.isFollowerIn,
+		disconnect: l.network.reset,
+		clock:      l.disk.clock,
+		closed:     l.closed,
+		peers:      map[raft.ServerID]*peerProgress{},
+		gates:      map[raft.ServerID]*gate{},
 	}
+	l.replication.TimeoutScale = 1 // a second per byte, which leaves a snapshot's timeout to InstallSnapshot
 
 	r, err := raft.NewRaft(l.raftConfig(logger), &l.fsm, raftEntries{l.recent, l}, l.disk, l.snapshots, l.replication)
 	if err != nil {
@@ -226,6 +229,8 @@ func (l *Log) Start(m Machine) error {
 	l.wg.Go(l.watchConnections)
 	l.wg.Go(l.watchFollowers)
 	l.wg.Go(l.watchDisk)
+	l.wg.Go(l.yieldWhenSlow)
+	l.wg.Go(l.watchTime)
 	l.wg.Go(l.watchBounds)
 
 	if err := l.register(); err != nil {
@@ -340,6 +345,9 @@ type Machine interface {
 	// Restore replaces the state with a snapshot and returns the snapshot's last index. If it fails, it must
 	// leave the state unchanged.
 	Restore(r io.Reader) (applied uint64, err error)
+	// Time returns the latest timestamp that has been applied, in ms since the Unix epoch. Unlike the other methods,
+	// it may be called at any time.
+	Time() int64
 }
 
 // fsm adapts a Machine to raft.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/tollgate/tollgate/store/log/clocks"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
@@ -38,7 +39,10 @@ type toy struct {
 	Entries uint64
 	Sum     uint64
 	Index   uint64
+	time    atomic.Int64
 }
+
+func (m *toy) Time() int64 { return m.time.Load() }
 
 // number encodes a number as a toy's payload.
 func number(n uint64) []byte { return binary.AppendUvarint(nil, n) }
@@ -87,6 +91,16 @@ type replica struct {
 // start opens and starts a log with a toy. set changes the Config.
 func start(t *testing.T, id, dir string, set func(*Config)) *replica {
 	t.Helper()
+	r := &replica{openLog(t, id, dir, set), &toy{}}
+	if err := r.Start(r.toy); err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// openLog opens a log without starting it.
+func openLog(t *testing.T, id, dir string, set func(*Config)) *Log {
+	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -108,11 +122,7 @@ func start(t *testing.T, id, dir string, set func(*Config)) *replica {
 			t.Errorf("closing %s: %v", id, err)
 		}
 	})
-	r := &replica{l, &toy{}}
-	if err := l.Start(r.toy); err != nil {
-		t.Fatal(err)
-	}
-	return r
+	return l
 }
 
 // startLeader starts a group of one node, and waits until it leads.
@@ -331,7 +341,14 @@ func TestProgress(t *testing.T) {
 // clockOffsets implements only the clock part of Others.
 type clockOffsets func() (time.Duration, bool)
 
-func (c clockOffsets) ClockOffset([]Server) (time.Duration, bool)    { return c() }
+func (c clockOffsets) Clocks(_ []Server, now time.Time) clocks.Survey {
+	survey := clocks.Survey{Voters: 1}
+	if ahead, known := c(); known {
+		survey.Clocks = []int64{now.Add(ahead).UnixMilli()}
+	}
+	return survey
+}
+
 func (clockOffsets) End(context.Context, string, string) (End, bool) { return End{}, false }
 
 // TestNoStampBeforeTheClocks checks that a leader issues no stamps until it knows the other nodes' clocks. It

@@ -11,10 +11,6 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// respondedWithin is how recently a member must have responded to be handed leadership. A healthy member
-// responds several times in that period.
-const respondedWithin = time.Second
-
 // changeTimeout is how long a membership change waits for raft to accept it.
 const changeTimeout = 2 * time.Second
 
@@ -90,57 +86,6 @@ func membershipError(f raft.IndexFuture) error {
 		return fmt.Errorf("changing the membership: %w (%v)", ErrUnknownOutcome, err)
 	}
 	return nil
-}
-
-// Transfer hands leadership to the given member or, if that is nil, to the voter with the longest log. It
-// returns once this node is no longer the leader.
-//
-// A member is considered only if it has responded recently, and after the last failed transfer to it. This is
-// because raft accepts no entries during a transfer, and a second transfer to an unresponsive member would
-// never finish.
-func (l *Log) Transfer(to *Server) error {
-	if !l.IsLeader() {
-		return ErrNotLeader
-	}
-
-	next := l.successor(to)
-	for end := time.Now().Add(respondedWithin); next == nil && time.Now().Before(end); next = l.successor(to) {
-		time.Sleep(commitTimeout) // a new leader may not have heard from anyone yet
-	}
-	if next == nil {
-		return errors.New("leadership transfer: no suitable voter has responded recently")
-	}
-
-	err := l.raft.LeadershipTransferToServer(next.ID, next.Address).Error()
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(translate(err), ErrNotLeader):
-		return ErrNotLeader
-	default:
-		l.replication.transferFailed(next.ID)
-		return fmt.Errorf("leadership transfer: %w", err)
-	}
-}
-
-// successor picks the voter for a transfer, or returns nil if no suitable one has responded recently.
-func (l *Log) successor(to *Server) (next *raft.Server) {
-	term := l.Term()
-	best := uint64(0)
-	for _, m := range l.others() {
-		p := l.replication.progress(m.ID, term)
-		responsive := time.Since(p.responded) <= respondedWithin && !p.responded.Before(p.failed)
-		wanted := to == nil || to.ID == string(m.ID)
-		if m.Suffrage != raft.Voter || !responsive || !wanted {
-			continue
-		}
-
-		if next == nil || p.matched > best {
-			next = &m
-			best = p.matched
-		}
-	}
-	return next
 }
 
 // Recovered describes the cluster as it was before a recovery.

@@ -87,3 +87,16 @@ func (l *Log) WaitApplied(ctx context.Context, index uint64) error {
 		return ErrClosed
 	}
 }
+
+// await returns a future's error. It stops waiting when the log closes, because raft then abandons some futures.
+func (l *Log) await(f raft.Future) error {
+	done := make(chan error, 1)
+	go func() { done <- f.Error() }()
+
+	select {
+	case err := <-done:
+		return err
+	case <-l.closed:
+		return raft.ErrRaftShutdown
+	}
+}

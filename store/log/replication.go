@@ -108,6 +108,10 @@ func (n *raftNetwork) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 	if id == "" {
 		return nil, errNoServer
 	}
+	if id == n.self { // a node can't always reach its own advertised address
+		at = n.Network.Addr().String()
+	}
+
 	c, err := n.Network.Dial(id, at, timeout)
 	if err != nil {
 		return nil, err
@@ -149,7 +153,7 @@ type advertised string
 func (advertised) Network() string  { return "tcp" }
 func (a advertised) String() string { return string(a) }
 
-// replication wraps raft's transport to work around four problems.
+// replication wraps raft's transport to work around five problems.
 //
 // It disables pipelining. After a failed pipelined AppendEntries, raft's sender can block on a decoder that has
 // exited, and the follower then gets heartbeats but no entries until the leader changes (hashicorp/raft#612).
@@ -161,13 +165,18 @@ func (a advertised) String() string { return string(a) }
 // It retries an unreachable member every retryInterval, whereas raft would back off for up to 10 s.
 //
 // It prevents heartbeats from changing a leader's term (see SetHeartbeatHandler).
+//
+// It gives a member time to install a snapshot (see InstallSnapshot).
 type replication struct {
 	*raft.NetworkTransport
 	// leads reports whether this node is the leader in that term and id is still a member.
 	leads func(term uint64, id raft.ServerID) bool
 	// follows reports whether this node is a follower in that term.
 	follows func(term uint64) bool
-	closed  <-chan struct{}
+	// disconnect closes all connections to a member.
+	disconnect func(id string)
+	clock      *runClock
+	closed     <-chan struct{}
 
 	mu    sync.Mutex
 	peers map[raft.ServerID]*peerProgress
@@ -191,6 +200,10 @@ type peerProgress struct {
 	responded time.Time
 	// failed is when a leadership transfer to the member last failed.
 	failed time.Time
+	// writes times the requests that carry entries, each of which waits for the member's disk.
+	writes writeLatency
+	// installing is set while the member receives or installs a snapshot.
+	installing bool
 }
 
 // retryInterval is the delay between attempts to reach a member.
@@ -222,6 +235,11 @@ func (r *replication) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
 	args.Entries = args.Entries[:entriesPerRequest(args.Entries)] // raft sends the rest next
+	if len(args.Entries) > 0 {
+		r.update(id, args.Term, func(p *peerProgress) { p.writes.begin(r.clock.now()) })
+		defer r.update(id, args.Term, func(p *peerProgress) { p.writes.end(r.clock.now()) })
+	}
+
 	for {
 		if !isHeartbeat(args) {
 			r.waitAtGate(id)
@@ -313,18 +331,26 @@ func (r *replication) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (
 }
 
 func (r *replication) responded(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
+	r.update(id, args.Term, func(p *peerProgress) {
+		p.responded = time.Now()
+		if resp.Success && !isHeartbeat(args) {
+			p.matched = max(p.matched, args.PrevLogEntry+uint64(len(args.Entries)))
+		}
+	})
+}
+
+// update changes a member's progress in that term, unless a later term has begun.
+func (r *replication) update(id raft.ServerID, term uint64, change func(*peerProgress)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	p := r.peers[id]
-	if p == nil || p.term != args.Term {
-		p = &peerProgress{term: args.Term}
+	if p == nil || p.term < term {
+		p = &peerProgress{term: term}
 		r.peers[id] = p
 	}
-
-	p.responded = time.Now()
-	if resp.Success && !isHeartbeat(args) {
-		p.matched = max(p.matched, args.PrevLogEntry+uint64(len(args.Entries)))
+	if p.term == term {
+		change(p)
 	}
 }
 

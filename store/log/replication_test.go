@@ -18,6 +18,7 @@ import (
 type faultyLog struct {
 	raft.LogStore
 	reject atomic.Int64 // the number of writes to fail
+	delay  atomic.Int64 // added to each write, in ns
 	held   atomic.Pointer[chan struct{}]
 }
 
@@ -27,6 +28,7 @@ func (f *faultyLog) StoreLogs(l []*raft.Log) error {
 	if held := f.held.Load(); held != nil {
 		<-*held
 	}
+	time.Sleep(time.Duration(f.delay.Load()))
 	if f.reject.Add(-1) >= 0 {
 		return errFull
 	}

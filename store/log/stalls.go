@@ -40,7 +40,8 @@ func (s *stalls) update(
 	for _, m := range members {
 		p := progress(m.ID, term)
 		st := s.seen[m.ID]
-		if st == nil || p.matched != st.matched || p.matched >= last || now.Sub(p.responded) > stallPoll {
+		shouldAdvance := p.matched < last && now.Sub(p.responded) <= stallPoll && !p.installing
+		if st == nil || p.matched != st.matched || !shouldAdvance {
 			s.seen[m.ID] = &stall{matched: p.matched, last: last, since: now}
 			continue
 		}

@@ -31,7 +31,8 @@ var allowed = map[string][]string{
 // stay independent of the gateway. The ledger must not call the store, because the store's locks come first in
 // the lock order. The statistics packages must not depend on the code that produces or consumes statistics.
 var narrow = map[string][]string{
-	"store/log":                {},
+	"store/log":                {"store/log/clocks"},
+	"store/log/clocks":         {},
 	"store/wire":               {},
 	"store/errclass":           {},
 	"store/quota":              {"store/wire", "store/errclass"},

@@ -27,11 +27,12 @@ export async function cluster({ every, may, failed, ask }) {
     members.sort((a, b) => a.reachable - b.reachable); // unreachable members first
     const latest = Math.max(0, ...members.map((m) => m.appliedIndex));
     const gone = members.filter((m) => !m.reachable);
+    const unhealthy = members.filter((m) => m.problem);
     const voters = members.filter((m) => m.voter);
     const elects = 2 * voters.filter((m) => m.reachable).length > voters.length;
     const columns = [
       { title: "Node", cell: (m) => el("strong", {}, m.id) },
-      { title: "Health", cell: (m) => (m.reachable ? badge("good", "healthy") : badge("bad", "unreachable")) },
+      { title: "Health", cell: health },
       { title: "Role", cell: (m) => (m.id === status.leader ? badge("good", "leader") : m.voter ? "voter" : "nonvoter") },
       { title: "Lag", cell: (m) => (!m.reachable ? "–" : latest === m.appliedIndex ? "up to date" : `${number(latest - m.appliedIndex)} log entries`) },
       { title: "Clock", cell: clock },
@@ -53,8 +54,9 @@ export async function cluster({ every, may, failed, ask }) {
       el("h1", {}, "Cluster"),
       !status.leader && el("p", { class: "card bad", role: "alert" }, `There is no leader: ${elects ? "the nodes are electing one. Until then," : "without a quorum,"} quotas cannot be checked and nothing can be changed.`),
       gone.length > 0 && el("p", { class: "card bad", role: "alert" }, `${gone.map((m) => m.id).join(", ")} ${gone.length === 1 ? "is unreachable. Restart it, or remove it if it is permanently lost." : "are unreachable. Restart them, and remove any that are permanently lost."}`),
+      ...unhealthy.map((m) => el("p", { class: "card bad", role: "alert" }, `${m.id} is unhealthy: ${m.problem}.`)),
       el("dl", { class: "figures" }, ...[
-        ["Leader", status.leader || "none"], ["Healthy nodes", `${number(members.length - gone.length)} of ${number(members.length)}`],
+        ["Leader", status.leader || "none"], ["Healthy nodes", `${number(members.length - gone.length - unhealthy.length)} of ${number(members.length)}`],
       ].map(([name, value]) => el("div", {}, el("dt", {}, name), el("dd", {}, value)))),
       el("section", { class: "card" }, members.length > 20 ? paged("a node", members, (m) => m.id + m.proxyAddress, show) : show(members)),
       others,
@@ -65,6 +67,11 @@ export async function cluster({ every, may, failed, ask }) {
   await draw();
   every(2, async () => { if (!document.querySelector("dialog[open]")) await draw(); });
   return view;
+}
+
+function health(m) {
+  if (!m.reachable) return badge("bad", "unreachable");
+  return m.problem ? badge("bad", "unhealthy") : badge("good", "healthy");
 }
 
 // clock shows a member's clock offset from the responding node.

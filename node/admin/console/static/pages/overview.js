@@ -53,11 +53,13 @@ function health({ cluster, missing, domains, certificates, certificateOrders }, 
   const silent = missing.filter((id) => !gone.includes(id));
   const members = number(cluster.members?.length);
   const sick = domains.filter((d) => d.problems.length > 0).length;
-  const bad = !cluster.leader || gone.length > 0;
+  const unhealthy = (cluster.members ?? []).filter((m) => m.problem);
+  const bad = !cluster.leader || gone.length > 0 || unhealthy.length > 0;
   return [
     !scope && el("p", { class: "card health " + (bad ? "bad" : "good"), role: bad ? "alert" : null },
       el("strong", {}, bad ? "The cluster has a problem: " : "The cluster is healthy: "),
       !cluster.leader && "there is no leader, so quotas cannot be checked and nothing can be changed. ",
+      unhealthy.map((m) => `${m.id} is unhealthy (${m.problem}). `).join(""),
       gone.length > 0 ? `${gone.join(", ")} ${gone.length === 1 ? "is" : "are"} unreachable, out of ${members} nodes. ` : `${members} ${members === "1" ? "node is" : "nodes are"} up${cluster.leader ? `, and ${cluster.leader} is the leader. ` : ". "}`,
       el("a", { href: "#/cluster" }, "Cluster")),
     missing.length > 0 && el("p", { class: "card warn" }, `The figures do not include requests on ${[...missing].join(", ")}${silent.length > 0 ? ", which may be running an older release" : ""}.`),
