@@ -47,13 +47,20 @@ func openShop(t *testing.T, settings string, limits ...string) *shop {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
-	binary := program.Path(t)
+	return openShopWith(t, program.Path(t), settings, limits...)
+}
+
+// openShopWith is like openShop, for another build of this checkout.
+func openShopWith(t *testing.T, binary, settings string, limits ...string) *shop {
 	t.Parallel() // most of the time is spent waiting
 	net, err := newWires(3)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &shop{t: t, c: startCluster(t, binary, net, 3)}
+	s := &shop{t: t, c: layOutCluster(t, binary, net, 3)}
+	s.c.current = binary
+	s.c.startAll()
+
 	backend := httptest.NewServer(http.HandlerFunc(s.serve))
 	t.Cleanup(func() {
 		backend.CloseClientConnections()
@@ -91,11 +98,17 @@ func (s *shop) serve(w http.ResponseWriter, r *http.Request) {
 // output.
 func (s *shop) run(args ...string) string {
 	s.t.Helper()
+	return s.runOn(s.c.nodes[0], args...)
+}
+
+// runOn is like run, for the given node.
+func (s *shop) runOn(via *node, args ...string) string {
+	s.t.Helper()
 	var out []byte
 	err := s.c.await("tollgate "+args[0]+" succeeds", 30*time.Second, func() (err error) {
 		var problems strings.Builder
 		cmd := exec.Command(s.c.binary, args...)
-		cmd.Env, cmd.Stderr = append(os.Environ(), "TOLLGATE_ADMIN_URL="+s.c.admin.url(s.c.nodes[0].at.admin)), &problems
+		cmd.Env, cmd.Stderr = append(os.Environ(), "TOLLGATE_ADMIN_URL="+s.c.admin.url(via.at.admin)), &problems
 		if out, err = cmd.Output(); err != nil {
 			return fmt.Errorf("%w: %s", err, &problems)
 		}
