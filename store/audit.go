@@ -175,7 +175,7 @@ func (s *state) recordCatalog(c *catalog.Command, res catalog.Result, before []*
 	case c.Op == catalog.OpDelete:
 		s.addAudit(&c.By, ActionDelete, res.Key, 0)
 	case c.Op == catalog.OpConsumers:
-		s.recordImport(&c.By, res.Key, before)
+		s.recordImport(&c.By, res.Key, s.withCurrent(before))
 	case c.Op == catalog.OpMove:
 		s.addAudit(&c.By, ActionMove, res.Key, 0)
 	case c.Op == catalog.OpCarry: // the second half of a move

@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 
@@ -62,16 +63,15 @@ func fieldChanges(old, current *catalog.Consumer) (list []FieldChange) {
 	return list
 }
 
-// recordImport adds an import to the audit log, given the earlier versions of the consumers that already existed. From
+// recordImport adds an import to the audit log, given both versions of the consumers that already existed. From
 // Level8, those whose plan, labels or suspension changed get an entry each, ahead of the import's own.
-func (s *state) recordImport(by *catalog.Origin, owner string, before []*catalog.Consumer) {
+func (s *state) recordImport(by *catalog.Origin, owner string, updates iter.Seq2[*catalog.Consumer, *catalog.Consumer]) {
 	changed := 0
-	for _, old := range before {
+	for old, current := range updates {
 		if s.level < Level8 || by.IsZero() {
 			break
 		}
-		changes := fieldChanges(old, s.catalog.Consumer(owner, old.ID))
-		if changes == nil {
+		if old.Plan == current.Plan && old.Suspended == current.Suspended && slices.Equal(old.Labels, current.Labels) {
 			continue
 		}
 
@@ -80,7 +80,7 @@ func (s *state) recordImport(by *catalog.Origin, owner string, before []*catalog
 			s.addAudit(by, ActionImportConsumers, owner, 0)
 			last := &s.audit[len(s.audit)-1]
 			last.Consumer = old.ID
-			last.Changes = changes
+			last.Changes = fieldChanges(old, current)
 		}
 	}
 
@@ -88,6 +88,17 @@ func (s *state) recordImport(by *catalog.Origin, owner string, before []*catalog
 	if changed > maxAuditedImports {
 		s.audit[len(s.audit)-1].Detail = fmt.Sprintf("changed %d consumers, of which the first %d are listed",
 			changed, maxAuditedImports)
+	}
+}
+
+// withCurrent pairs earlier versions of consumers with their current ones.
+func (s *state) withCurrent(earlier []*catalog.Consumer) iter.Seq2[*catalog.Consumer, *catalog.Consumer] {
+	return func(yield func(old, current *catalog.Consumer) bool) {
+		for _, old := range earlier {
+			if !yield(old, s.catalog.Consumer(old.Owner, old.ID)) {
+				return
+			}
+		}
 	}
 }
 

@@ -1,17 +1,11 @@
 package store
 
 import (
-	"sync"
+	"maps"
+	"slices"
 
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
-)
-
-const (
-	// maxNamed limits NameCallers' cache.
-	maxNamed = 10_000
-	// maxIndexed limits NameAlerted's cache.
-	maxIndexed = 2_000_000
 )
 
 // HasNamedCallers reports whether a quota is keyed by consumer, API key or consumer label. Unlike addresses,
@@ -26,30 +20,8 @@ func (s *Store) FindCaller(owner, name string) *catalog.Consumer {
 	return read(s, func(st *state) *catalog.Consumer { return st.catalog.FindCaller(owner, name) })
 }
 
-// callerNames caches callers' names by digest. Entries never go stale, because a digest always has the same
-// name.
-type callerNames struct {
-	mu    sync.Mutex
-	known map[quota.Digest]string
-}
-
-func (n *callerNames) find(d quota.Digest) string {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.known[d]
-}
-
-func (n *callerNames) remember(d quota.Digest, name string, limit int) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.known == nil || len(n.known) >= limit {
-		n.known = map[quota.Digest]string{}
-	}
-	n.known[d] = name
-}
-
 // NameCallers fills in Value for the callers of an API's quotas by consumer, key and label, whose counters
-// store only digests. It hashes the API's consumers until every caller is found, without blocking updates.
+// store only digests. It doesn't block updates.
 func (s *Store) NameCallers(owner string, list []quota.CallerReading) {
 	s.nameCounters(owner, list)
 
@@ -79,7 +51,7 @@ func (s *Store) NameKeys(owner string, ids ...*string) {
 		return
 	}
 
-	found := s.machine.catalog().KeysByCounter(owner, wanted)
+	found := s.keysByCounter(owner, wanted)
 	for _, id := range ids {
 		k, ok := found[*id]
 		*id = ""
@@ -89,50 +61,74 @@ func (s *Store) NameKeys(owner string, ids ...*string) {
 	}
 }
 
+// keysByCounter returns the latest key with each of these CounterIDs, among those that can call an API or product.
+func (s *Store) keysByCounter(owner string, ids []string) map[string]catalog.OwnedKey {
+	k := keying{owner: owner, by: quota.ByKey}
+	rules := s.QuotaRules(owner)
+	if i := slices.IndexFunc(rules, func(r quota.Rule) bool { return r.By == quota.ByKey }); i >= 0 {
+		k.seed = rules[i].Seed // any seed would do, but this one saves an index
+	}
+
+	digests := make([]quota.Digest, len(ids))
+	for i, id := range ids {
+		digests[i] = quota.DigestOf(k.seed, []byte(id))
+	}
+
+	keys := map[string]catalog.OwnedKey{}
+	for _, known := range s.findCallers(k, digests...) {
+		c := s.ConsumerOf(known.consumer.Owner, known.consumer.ID)
+		if key := c.KeyByCounter(known.value); key != nil {
+			keys[known.value] = catalog.OwnedKey{Consumer: c, Key: key}
+		}
+	}
+	return keys
+}
+
+// KeyOwner returns the consumer whose key a counter of a per-key limit counts, or nil.
+func (s *Store) KeyOwner(owner string, r *quota.CallerReading) *catalog.Consumer {
+	id := s.counterNames(owner, r.Name(), r.Digest)[r.Digest].value
+	return s.keysByCounter(owner, []string{id})[id].Consumer
+}
+
+// counterNames looks up some digests of a deployed limit.
+func (s *Store) counterNames(owner string, limit quota.LimitName, digests ...quota.Digest) map[quota.Digest]knownCaller {
+	rule, ok := s.QuotaRule(owner, limit)
+	if !ok {
+		return nil
+	}
+	return s.findCallers(keying{owner, rule.By, rule.Seed}, digests...)
+}
+
 // nameCounters sets each Value to the name that its digest was computed from.
 func (s *Store) nameCounters(owner string, list []quota.CallerReading) {
-	seeds := map[quota.LimitName]quota.Seed{}
-	for _, r := range read(s, func(st *state) []quota.Rule { return st.quota.Rules(owner) }) {
-		seeds[r.Name()] = r.Seed
-	}
-
-	wanted := map[quota.Digest]*quota.CallerReading{}
-	seedsBy := map[quota.By][]quota.Seed{} // seeds of the quotas with unnamed callers
-	known := map[quota.LimitName]bool{}
+	wanted := map[quota.LimitName][]quota.Digest{}
 	for i := range list {
-		r := &list[i]
-		if !HasNamedCallers(r.By) {
-			continue
-		}
-		r.Value = s.names.find(r.Digest)
-		if r.Value != "" {
-			continue
-		}
-
-		wanted[r.Digest] = r
-		if name := r.Name(); !known[name] {
-			known[name] = true
-			seedsBy[r.By] = append(seedsBy[r.By], seeds[name])
+		if r := &list[i]; HasNamedCallers(r.By) {
+			wanted[r.Name()] = append(wanted[r.Name()], r.Digest)
 		}
 	}
-	if len(wanted) == 0 {
-		return
-	}
 
-	s.eachCaller(owner, seedsBy, func(digest quota.Digest, value string) bool {
-		if wanted[digest] != nil {
-			wanted[digest].Value = value
-			s.names.remember(digest, value, maxNamed)
-			delete(wanted, digest)
+	found := map[quota.Digest]knownCaller{}
+	for _, rule := range s.QuotaRules(owner) {
+		if digests := wanted[rule.Name()]; digests != nil {
+			maps.Copy(found, s.findCallers(keying{owner, rule.By, rule.Seed}, digests...))
 		}
-		return len(wanted) > 0
-	})
+	}
+	for i := range list {
+		if r := &list[i]; HasNamedCallers(r.By) {
+			r.Value = found[r.Digest].value
+		}
+	}
 }
 
 // NameAlerted returns the consumer, key or label value that an event is about, as NameCallers would, or "" if
 // there is none.
 func (s *Store) NameAlerted(e *quota.Event) string {
-	name := s.alertedCounter(e)
+	if e.Shared || e.Caller == (quota.Digest{}) || !HasNamedCallers(e.Name.By) {
+		return ""
+	}
+
+	name := s.counterNames(e.Owner, e.Name, e.Caller)[e.Caller].value
 	if e.Name.By == quota.ByKey {
 		s.NameKeys(e.Owner, &name)
 	}
@@ -140,73 +136,4 @@ func (s *Store) NameAlerted(e *quota.Event) string {
 		return name
 	}
 	return read(s, func(st *state) string { return st.catalog.CallerName(e.Owner, name) })
-}
-
-// alertedCounter returns the name that an event's digest was computed from. Every consumer may cause an alert sooner or
-// later, so it caches all the digests that it computes instead of searching the consumers once per event.
-func (s *Store) alertedCounter(e *quota.Event) (name string) {
-	if e.Shared || e.Caller == (quota.Digest{}) || !HasNamedCallers(e.Name.By) {
-		return ""
-	}
-
-	name = s.alerted.find(e.Caller)
-	if name != "" {
-		return name
-	}
-
-	rule, ok := s.QuotaRule(e.Owner, e.Name)
-	if !ok {
-		return ""
-	}
-	s.eachCaller(e.Owner, map[quota.By][]quota.Seed{rule.By: {rule.Seed}}, func(digest quota.Digest, value string) bool {
-		s.alerted.remember(digest, value, maxIndexed)
-		if digest == e.Caller {
-			name = value
-		}
-		return true
-	})
-	return name
-}
-
-// eachCaller goes through the consumers that can call an API. It passes visit each digest and name under which
-// the API's quotas count a consumer, until visit returns false. The seeds argument holds the seeds of those
-// quotas.
-func (s *Store) eachCaller(owner string, seeds map[quota.By][]quota.Seed, visit func(quota.Digest, string) bool) {
-	all := s.machine.catalog()
-	more := true
-	var values []string
-	scan := func(key string) {
-		all.EachConsumerOf(key, func(c *catalog.Consumer) bool {
-			for by, seeds := range seeds {
-				values = appendCallerValues(values[:0], owner, c, by)
-				for _, value := range values {
-					for _, seed := range seeds {
-						more = more && visit(quota.DigestOf(seed, []byte(value)), value)
-					}
-				}
-			}
-			return more
-		})
-	}
-
-	scan(owner)
-	for _, summary := range all.Summaries() {
-		if summary.Offer != nil && summary.Offer.Includes(owner) {
-			scan(summary.Key)
-		}
-	}
-}
-
-// appendCallerValues appends the values by which a limit of an API or product counts a consumer's requests.
-func appendCallerValues(values []string, owner string, c *catalog.Consumer, by quota.By) []string {
-	if label, ok := by.Label(); ok {
-		return append(values, c.Label(label))
-	}
-	if by != quota.ByKey {
-		return append(values, c.CounterName(owner))
-	}
-	for i := range c.Keys {
-		values = append(values, c.Keys[i].CounterID())
-	}
-	return values
 }

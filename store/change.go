@@ -141,6 +141,8 @@ type Piece struct {
 type assembly struct {
 	term, firstIndex, total uint64
 	bytes                   []byte
+	// staged is set while the change is being prepared as an import. Snapshots omit it.
+	staged *catalog.StagedImport
 }
 
 // decodeAssembly decodes a partially received change from a snapshot.
@@ -159,8 +161,48 @@ func decodeAssembly(r *wire.Reader) *assembly {
 // errPiece means that a piece doesn't belong to the change being assembled.
 var errPiece = errors.New("received a piece of a change whose start was dropped")
 
-// addPiece appends a piece, and returns the whole change once it is complete.
-func (s *state) addPiece(index, term uint64, p Piece) (whole []byte, err error) {
+// applyPiece applies a KindPiece command.
+func (s *state) applyPiece(index, term uint64, p Piece, res *Result) {
+	a, err := s.addPiece(index, term, p)
+	res.Err = err
+	if a == nil {
+		return
+	}
+
+	if p.FirstIndex == 0 && s.level >= Level8 {
+		a.staged = s.catalog.StageImport(a.bytes)
+	}
+	if uint64(len(a.bytes)) < a.total {
+		if a.staged != nil && !a.staged.Advance(s.catalog, a.bytes) {
+			a.staged = nil
+		}
+		return
+	}
+
+	s.pieces = nil
+	if a.staged == nil || !s.commitImport(a.staged, a.bytes, res) {
+		s.changeCatalog(decodeAssembled(a.bytes), res)
+	}
+}
+
+// commitImport has the effect of changeCatalog for a staged import. If it returns false, nothing has changed.
+func (s *state) commitImport(im *catalog.StagedImport, encoded []byte, res *Result) bool {
+	if !im.Commit(s.catalog, encoded, s.quota.Now()) {
+		return false
+	}
+
+	res.Catalog = catalog.Result{Key: im.Owner}
+	s.recordImport(&im.By, im.Owner, im.Updates())
+	for old, updated := range im.Updates() {
+		if differInReports(old, updated) {
+			s.reimported = append(s.reimported, old)
+		}
+	}
+	return true
+}
+
+// addPiece appends a piece, and returns the change so far, or nil if the piece discards it.
+func (s *state) addPiece(index, term uint64, p Piece) (*assembly, error) {
 	if p.FirstIndex == 0 {
 		s.pieces = nil
 		if p.Total == 0 {
@@ -176,14 +218,8 @@ func (s *state) addPiece(index, term uint64, p Piece) (whole []byte, err error) 
 	}
 
 	// Allocate a new value, because a snapshot may refer to the old one.
-	a = &assembly{a.term, a.firstIndex, a.total, append(a.bytes, p.Bytes...)}
-	s.pieces = a
-	if uint64(len(a.bytes)) < a.total {
-		return nil, nil
-	}
-
-	s.pieces = nil
-	return a.bytes, nil
+	s.pieces = &assembly{a.term, a.firstIndex, a.total, append(a.bytes, p.Bytes...), a.staged}
+	return s.pieces, nil
 }
 
 // dropPieces discards an incomplete change from an earlier term, since its leader can no longer finish it.

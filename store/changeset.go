@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"slices"
 
@@ -203,8 +204,8 @@ func (s *state) activate(set catalog.ChangeSet, by *catalog.Origin, res *Result)
 	}
 
 	var balances []quota.Balance
-	if len(deleted) > 0 {
-		balances = slices.DeleteFunc(s.quota.Balances(""), func(b quota.Balance) bool { return !deleted[b.Product] })
+	for _, key := range slices.Sorted(maps.Keys(deleted)) {
+		balances = append(balances, s.balancesToDelete(key)...)
 	}
 
 	return s.deleteBalances(balances, func() error {

@@ -72,6 +72,7 @@ const (
 	//   - lets a change set depend on the APIs that it leaves unchanged (catalog.OpKeep)
 	//   - makes a rotation continue a valid key rather than a later one that has expired
 	//   - adds KindRefundLosses
+	//   - makes a refund skip the consumers that have lost nothing
 	Level9 FeatureLevel = 9
 
 	oldestLevel = Level1

@@ -234,7 +234,7 @@ func (s *Store) Overrides(owner string) []Override {
 	}
 
 	all := s.machine.catalog()
-	owned := all.KeysByCounter(owner, keys)
+	owned := s.keysByCounter(owner, keys)
 	for i := range list {
 		o := &list[i]
 		if k, ok := owned[o.Caller]; ok && o.Name.By == quota.ByKey {

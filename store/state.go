@@ -29,6 +29,8 @@ type state struct {
 	// former holds the previous versions of the consumers that the latest command changed. It feeds the usage
 	// records and is not part of snapshots.
 	former []*catalog.Consumer
+	// reimported is like former, for consumers that are known to have kept all their keys.
+	reimported []*catalog.Consumer
 	// withdrawing, if set, is the function from Store.OnWithdrawal. It has no effect on the state.
 	withdrawing func(index uint64, keys []string)
 }
@@ -65,6 +67,7 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 	s.dropChangeSets()
 	res := Result{Index: index}
 	s.sweepKeys(&res)
+	s.catalog.Callers().MergeImported()
 
 	switch c.Kind {
 	case KindInit:
@@ -74,11 +77,7 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 	case KindCatalog:
 		s.changeCatalog(*c.Catalog, &res)
 	case KindPiece:
-		var whole []byte
-		whole, res.Err = s.addPiece(index, term, c.Piece)
-		if whole != nil {
-			s.changeCatalog(decodeAssembled(whole), &res)
-		}
+		s.applyPiece(index, term, c.Piece, &res)
 	case KindBatches:
 		s.applyBatches(c, &res)
 	case KindMember:

@@ -98,9 +98,8 @@ type Store struct {
 	// raised is the feature level set by RaiseLevel.
 	raised atomic.Uint32
 	// large is a semaphore that allows one multi-piece change at a time.
-	large   chan struct{}
-	names   callerNames
-	alerted callerNames // for NameAlerted
+	large chan struct{}
+	names callerNames
 
 	mu        sync.Mutex
 	clusterID string

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/usage"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -32,7 +33,9 @@ func (m *machine) record(index uint64) {
 		}
 	}
 
+	b.Former = append(b.Former, m.state.reimported...)
 	m.state.former = nil
+	m.state.reimported = nil
 	m.usage.Add(b)
 }
 
@@ -101,10 +104,15 @@ func (s *state) affectsUsageRecords(old, current *catalog.Consumer) bool {
 		return true
 	case current == old:
 		return false
-	case current.Name != old.Name || current.Plan != old.Plan || !slices.Equal(current.Labels, old.Labels):
+	case differInReports(old, current):
 		return true
 	}
 	return s.level >= Level8 && old.CountersMissingFrom(current) != nil
+}
+
+// differInReports reports whether two versions of a consumer differ in their name, plan or labels.
+func differInReports(a, b *catalog.Consumer) bool {
+	return a.Name != b.Name || a.Plan != b.Plan || !slices.Equal(a.Labels, b.Labels)
 }
 
 // syncedSnapshot is a snapshot that syncs the usage records before it is written.
@@ -136,18 +144,56 @@ func (s *Store) UsagePending(q usage.Query, now int64) bool {
 }
 
 // catalogConsumers implements usage.Consumers using the catalog.
-type catalogConsumers struct{ *catalog.State }
+type catalogConsumers struct {
+	store *Store
+	all   *catalog.State
+	// only is nil until Narrow has been called.
+	only map[*catalog.Consumer]bool
+}
 
-func (s *Store) usageConsumers() catalogConsumers { return catalogConsumers{s.machine.catalog()} }
+func (s *Store) usageConsumers() catalogConsumers {
+	return catalogConsumers{store: s, all: s.machine.catalog()}
+}
 
 // CallersOf implements usage.Consumers.
 func (p catalogConsumers) CallersOf(owner string, visit func(value string, c *catalog.Consumer) bool) {
-	p.EachConsumerOf(owner, func(c *catalog.Consumer) bool { return visit(c.CounterName(owner), c) })
-	for _, d := range p.Summaries() {
-		if d.Offer != nil && d.Offer.Includes(owner) {
-			p.EachConsumerOf(d.Key, func(c *catalog.Consumer) bool { return visit(d.Key+"/"+c.ID, c) })
+	named := func(c *catalog.Consumer) bool {
+		if c.Owner == owner {
+			return visit(c.CounterName(owner), c)
+		}
+		return visit(c.Owner+"/"+c.ID, c)
+	}
+
+	sellers := sellersOf(p.all, owner)
+	if p.only == nil {
+		for _, seller := range sellers {
+			p.all.EachConsumerOf(seller, named)
 		}
 	}
+	for c := range p.only {
+		if slices.Contains(sellers, c.Owner) && !named(c) {
+			return
+		}
+	}
+}
+
+// Narrow implements usage.Consumers.
+func (p catalogConsumers) Narrow(s *quota.Source, digests []quota.Digest, values []string) usage.Consumers {
+	p.only = map[*catalog.Consumer]bool{}
+	_, byLabel := s.Name.By.Label()
+	for _, known := range p.store.findCallers(keying{s.Owner, s.Name.By, s.Seed}, digests...) {
+		c := known.consumer
+		if !byLabel { // the current version may have another label value
+			c = p.all.Consumer(c.Owner, c.ID)
+		}
+		p.only[c] = true
+	}
+	for _, value := range values {
+		p.only[p.all.FindCaller(s.Owner, value)] = true
+	}
+
+	delete(p.only, nil)
+	return p
 }
 
 // HasUnrecorded reports whether the next log entry would produce usage records for ended windows. It returns

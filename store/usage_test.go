@@ -29,7 +29,7 @@ func TestEventIDsChangeWithLevelSeven(t *testing.T) {
 		q.Advance(q.Now() + 4_000_000)
 		applied(t, m, uint64(i+1), Command{Kind: KindBatches, Level: level, Leases: quota.Params{LeaseMillis: 200, LongLeaseMillis: 200, MinLease: 2}})
 	}
-	list, err := files.Next(0, 0, 9, catalogConsumers{m.catalog()})
+	list, err := files.Next(0, 0, 9, (&Store{machine: m}).usageConsumers())
 	var ids []string
 	for i := range list {
 		ids = append(ids, list[i].EventID("c"))

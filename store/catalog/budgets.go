@@ -94,13 +94,19 @@ func nextSweep(c *Consumer) sweep {
 
 // reindex updates the indexes after a consumer has been replaced. Either argument may be nil.
 func (cs *consumers) reindex(old, updated *Consumer) {
+	cs.reschedule(old, updated)
+	cs.callers.replace(old, updated)
+	cs.journal.add(old, updated)
+}
+
+// reschedule is the part of reindex that concerns disposable keys.
+func (cs *consumers) reschedule(old, updated *Consumer) {
 	if next := nextSweep(old); next.at != Never {
 		cs.sweeps.Delete(next)
 	}
 	if next := nextSweep(updated); next.at != Never {
 		cs.sweeps.Set(next)
 	}
-	cs.callers.replace(old, updated)
 }
 
 // SweepKeys closes or removes the expired disposable keys of up to n consumers, at the given cluster time in ms. The

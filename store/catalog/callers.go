@@ -54,14 +54,34 @@ type owners[K comparable] struct {
 	// more holds any additional owners. Consumers of different products may share a claim, and below feature
 	// level 6 different APIs could share a key.
 	more map[K][]*Consumer
+	// overlay takes precedence over first. It lets a large import take effect at once, and is then merged bit by bit.
+	overlay map[K]*Consumer
 }
 
 func newOwners[K comparable]() owners[K] {
-	return owners[K]{map[K]*Consumer{}, map[K][]*Consumer{}}
+	return owners[K]{first: map[K]*Consumer{}, more: map[K][]*Consumer{}}
+}
+
+// get returns the first owner, or nil.
+func (o *owners[K]) get(k K) *Consumer {
+	if o.overlay != nil {
+		if c := o.overlay[k]; c != nil {
+			return c
+		}
+	}
+	return o.first[k]
+}
+
+// merge moves one entry out of the overlay, if it is there.
+func (o *owners[K]) merge(k K) {
+	if c := o.overlay[k]; c != nil {
+		o.first[k] = c
+		delete(o.overlay, k)
+	}
 }
 
 func (o *owners[K]) add(k K, c *Consumer) {
-	if _, taken := o.first[k]; taken {
+	if o.get(k) != nil {
 		o.more[k] = append(o.more[k], c)
 	} else {
 		o.first[k] = c
@@ -69,6 +89,7 @@ func (o *owners[K]) add(k K, c *Consumer) {
 }
 
 func (o *owners[K]) remove(k K, c *Consumer) {
+	o.merge(k)
 	rest := o.more[k]
 	if o.first[k] != c {
 		rest = slices.DeleteFunc(rest, func(other *Consumer) bool { return other == c })
@@ -89,7 +110,7 @@ func (o *owners[K]) remove(k K, c *Consumer) {
 // find returns the owner that belongs to the given API. Failing that, it returns any other owner, or nil if
 // there is none.
 func (o *owners[K]) find(k K, owner string) *Consumer {
-	first := o.first[k]
+	first := o.get(k)
 	if first == nil || first.Owner == owner || len(o.more) == 0 {
 		return first
 	}
@@ -127,6 +148,60 @@ func (cs *Callers) replace(old, updated *Consumer) {
 			cs.claims.add(updated.Claim, updated)
 		}
 	}
+}
+
+// replaceClaim is like replace for only the claim, which both versions must share.
+func (cs *Callers) replaceClaim(old, updated *Consumer) {
+	if old.Claim == "" {
+		return
+	}
+
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.claims.remove(old.Claim, old)
+	cs.claims.add(old.Claim, updated)
+}
+
+// isShared reports whether a key has several owners.
+func (cs *Callers) isShared(key [sha256.Size]byte) bool {
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
+	return len(cs.keys.more[key]) > 0
+}
+
+// overlayKeys sets the only owner of many keys at once. It takes ownership of the map.
+func (cs *Callers) overlayKeys(keys map[[sha256.Size]byte]*Consumer) {
+	for cs.keys.overlay != nil {
+		cs.MergeImported()
+	}
+
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.keys.overlay = keys
+	cs.expiryChanges.Add(1)
+}
+
+// mergedAtOnce is the number of keys that MergeImported moves, which takes about a millisecond.
+const mergedAtOnce = 2000
+
+// MergeImported does a little of the work that StagedImport.Commit has put off. It never changes the result of a lookup.
+// Only the goroutine that changes the State may call it.
+func (cs *Callers) MergeImported() {
+	if cs.keys.overlay == nil {
+		return
+	}
+
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	left := mergedAtOnce
+	for key := range cs.keys.overlay {
+		if left == 0 {
+			return
+		}
+		cs.keys.merge(key)
+		left--
+	}
+	cs.keys.overlay = nil
 }
 
 // offer sets a product's APIs.
@@ -175,7 +250,7 @@ func (cs *Callers) ByKey(api string, key [sha256.Size]byte) (*Consumer, KeyAcces
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
 
-	best := cs.keys.first[key]
+	best := cs.keys.get(key)
 	if best == nil {
 		return nil, KeyUnknown
 	}

@@ -102,7 +102,7 @@ func NewState() *State { return &State{consumers: newConsumers()} }
 // Clone returns a cheap copy-on-write snapshot, which may be read while further commands are applied to s. The
 // clone shares its Callers with s, so that index keeps changing.
 func (s *State) Clone() *State {
-	return &State{s.serial, *s.entries.Copy(), *s.public.Copy(), consumers{s.byID.Copy(), s.sweeps.Copy(), s.callers}}
+	return &State{s.serial, *s.entries.Copy(), *s.public.Copy(), s.consumers.clone()}
 }
 
 // Result describes the effect of a command.

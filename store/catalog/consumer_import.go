@@ -362,7 +362,7 @@ func changedFields(old, updated *Consumer) (fields []string) {
 func (cs *Callers) owner(key [sha256.Size]byte) *Consumer {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
-	return cs.keys.first[key]
+	return cs.keys.get(key)
 }
 
 func checkConsumerImports(list []ConsumerImport) error {
@@ -410,34 +410,35 @@ func appendConsumerImports(b []byte, list []ConsumerImport) []byte {
 const maxConsumerImports = 6 << 20
 
 func (d *decoder) consumerImports() []ConsumerImport {
-	list := wire.List(d.Reader, "consumers", maxConsumerImports, func() ConsumerImport {
-		in := ConsumerImport{
-			ID:   d.String("consumer", 1, MaxConsumerBytes),
-			Name: d.String("name", 0, config.MaxNameBytes),
-			Plan: d.interned("plan", 0, config.MaxPlanBytes),
-		}
-
-		var claim string
-		var suspended, expiries bool
-		in.Labels, claim, suspended, in.Keep, expiries = d.more()
-		if claim != "" {
-			d.Fail("an import cannot set a claim value")
-		}
-		if suspended {
-			in.Suspension = Suspension(d.Uint("suspension", uint64(SuspensionSet), uint64(SuspensionLifted)))
-		}
-
-		in.Keys = wire.List(d.Reader, "keys", MaxConsumerKeys, d.digest)
-		if expiries {
-			in.Expiries = d.importExpiries(in.Keys)
-		}
-		return in
-	})
-
+	list := wire.List(d.Reader, "consumers", maxConsumerImports, d.consumerImport)
 	if d.Err() == nil {
 		if err := checkConsumerImports(list); err != nil {
 			d.Fail("%v", err)
 		}
 	}
 	return list
+}
+
+func (d *decoder) consumerImport() ConsumerImport {
+	in := ConsumerImport{
+		ID:   d.String("consumer", 1, MaxConsumerBytes),
+		Name: d.String("name", 0, config.MaxNameBytes),
+		Plan: d.interned("plan", 0, config.MaxPlanBytes),
+	}
+
+	var claim string
+	var suspended, expiries bool
+	in.Labels, claim, suspended, in.Keep, expiries = d.more()
+	if claim != "" {
+		d.Fail("an import cannot set a claim value")
+	}
+	if suspended {
+		in.Suspension = Suspension(d.Uint("suspension", uint64(SuspensionSet), uint64(SuspensionLifted)))
+	}
+
+	in.Keys = wire.List(d.Reader, "keys", MaxConsumerKeys, d.digest)
+	if expiries {
+		in.Expiries = d.importExpiries(in.Keys)
+	}
+	return in
 }

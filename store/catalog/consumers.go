@@ -96,11 +96,20 @@ type consumers struct {
 	byID    *btree.BTreeG[*Consumer]
 	sweeps  *btree.BTreeG[sweep]
 	callers *Callers
+	journal journal
 }
 
 func newConsumers() consumers {
 	options := btree.Options{NoLocks: true}
-	return consumers{btree.NewBTreeGOptions(consumerLess, options), btree.NewBTreeGOptions(sweepLess, options), newCallers()}
+	return consumers{
+		byID:    btree.NewBTreeGOptions(consumerLess, options),
+		sweeps:  btree.NewBTreeGOptions(sweepLess, options),
+		callers: newCallers(),
+	}
+}
+
+func (cs *consumers) clone() consumers {
+	return consumers{cs.byID.Copy(), cs.sweeps.Copy(), cs.callers, journal{cs.journal.count, slices.Clip(cs.journal.latest)}}
 }
 
 func consumerLess(a, b *Consumer) bool {

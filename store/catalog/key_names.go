@@ -59,25 +59,3 @@ func (s *State) FindKeys(owner, name string) (list []OwnedKey) {
 	})
 	return list
 }
-
-// KeysByCounter returns the latest key with each of these CounterIDs, among those that can call an API or product. It
-// scans their consumers until it has found all IDs.
-func (s *State) KeysByCounter(owner string, ids []string) map[string]OwnedKey {
-	found := map[string]OwnedKey{}
-	wanted := map[string]bool{}
-	for _, id := range ids {
-		wanted[id] = true
-	}
-
-	var id []byte
-	s.eachCallerOf(owner, func(c *Consumer) bool {
-		for i := range c.Keys {
-			id = c.Keys[i].AppendCounterID(id[:0])
-			if wanted[string(id)] {
-				found[string(id)] = OwnedKey{c, &c.Keys[i]}
-			}
-		}
-		return len(found) < len(wanted)
-	})
-	return found
-}

@@ -1,7 +1,6 @@
 package usage
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -115,12 +114,3 @@ func (c Columns) groups(a, b *catalog.Consumer) (list []Group) {
 // row identifies one Sum. A consumer has several if its usage is split by API key, or if a column changed between two
 // windows.
 type row struct{ key, prefix, counter, columns string }
-
-func (a row) compare(b row) int {
-	return cmp.Or(
-		strings.Compare(a.key, b.key),
-		strings.Compare(a.prefix, b.prefix),
-		strings.Compare(a.counter, b.counter),
-		strings.Compare(a.columns, b.columns),
-	)
-}

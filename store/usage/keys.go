@@ -2,7 +2,6 @@ package usage
 
 import (
 	"slices"
-	"time"
 
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
@@ -43,53 +42,45 @@ func RemovedKeys(old, now *catalog.Consumer) (list []FormerKey) {
 
 func keyOf(k *catalog.Key) Key { return Key{k.CounterID(), k.Prefix, k.Name()} }
 
-// nameKeys fills in Key and Value for the records of per-key limits.
-func (f *Files) nameKeys(list []Record, consumers Consumers) error {
-	wanted := map[quota.Digest][]*Record{}
-	var sources []quota.Source
-	var since time.Time
-	for i := range list {
-		r := &list[i]
-		if r.Name.By != quota.ByKey || r.Caller == (quota.Digest{}) {
-			continue
-		}
-
-		if begin := r.Begin(); len(wanted) == 0 || begin.Before(since) {
-			since = begin
-		}
-		wanted[r.Caller] = append(wanted[r.Caller], r)
-		if !slices.Contains(sources, r.Source) {
-			sources = append(sources, r.Source)
-		}
-	}
-	if sources == nil {
+// resolveKeys finds the key and its owner for the wanted callers of the per-key limits.
+func (n *nameResolver) resolveKeys(limits []*limitCallers) error {
+	limits = slices.DeleteFunc(slices.Clone(limits), func(l *limitCallers) bool { return l.source.Name.By != quota.ByKey })
+	if len(limits) == 0 {
 		return nil
 	}
 
-	offer := func(s *quota.Source, owner string, k Key) { // a later offer replaces an earlier one
-		for _, r := range wanted[quota.DigestOf(s.Seed, []byte(k.CounterID))] {
-			r.Key = k
-			r.Value = owner
-		}
-	}
-
-	err := f.eachFormer(since, func(b *Batch) error {
+	err := n.files.eachFormer(n.since, func(b *Batch) error {
 		for _, k := range b.FormerKeys {
 			owner := catalog.Consumer{Owner: k.Owner, ID: k.Consumer}
-			for i := range sources {
-				offer(&sources[i], owner.CounterName(sources[i].Owner), k.Key)
+			for _, l := range limits {
+				l.offerKey(owner.CounterName(l.source.Owner), k.Key)
 			}
 		}
-		return nil
+		return n.query.interrupted()
 	})
 
-	for i := range sources {
-		consumers.CallersOf(sources[i].Owner, func(owner string, c *catalog.Consumer) bool {
-			for j := range c.Keys {
-				offer(&sources[i], owner, keyOf(&c.Keys[j]))
+	for _, l := range limits {
+		n.eachCandidate(l, func(owner string, c *catalog.Consumer) {
+			for i := range c.Keys {
+				l.offerKey(owner, keyOf(&c.Keys[i]))
 			}
-			return true
 		})
+
+		l.keysOf = map[string][]*caller{}
+		for _, c := range l.wanted {
+			if c.key != nil {
+				c.hidden = n.query.hides(c.value)
+				l.keysOf[c.value] = append(l.keysOf[c.value], c)
+			}
+		}
 	}
 	return err
+}
+
+// offerKey matches a key against the wanted callers. A later offer replaces an earlier one.
+func (l *limitCallers) offerKey(owner string, k Key) {
+	if c := l.wanted[quota.DigestOf(l.source.Seed, []byte(k.CounterID))]; c != nil {
+		c.key = new(k)
+		c.value = owner
+	}
 }

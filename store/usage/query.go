@@ -34,6 +34,17 @@ type Query struct {
 	Running *Running
 	// Columns adds attributes of the consumers to the sums. It requires a Group for which IsPerConsumer is true.
 	Columns Columns
+	// Interrupted, if set, is called regularly, and stops the query by returning an error.
+	Interrupted func() error
+}
+
+func (q *Query) hides(consumer string) bool { return q.Hides != nil && q.Hides(consumer) }
+
+func (q *Query) interrupted() error {
+	if q.Interrupted == nil {
+		return nil
+	}
+	return q.Interrupted()
 }
 
 // Hidden is the key of the group for the records that Query.Hides conceals.
@@ -146,58 +157,11 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, consumers Consumers)
 		q.Limits = withPrepaid(q.Limits, prepaid, by.byConsumer() || q.Caller != "")
 	}
 
-	sums := map[row]*Sum{}
-	caveats := newCaveatFinder(q, by, zone)
-	isAllowance := false
-	err := f.Records(q, consumers, func(r *Record) error {
-		if r.hidden && q.Caller != "" {
-			return ErrHiddenCaller
-		}
-
-		key, name := r.key(by, zone)
-		caveats.add(r, key)
-		var apiKey Key
-		var columns *Attributes
-		if !r.hidden {
-			columns = q.Columns.valuesOf(r.Consumer)
-		}
-		if !r.hidden && by == GroupKey {
-			apiKey = r.Key
-		}
-
-		at := row{key, apiKey.Prefix, apiKey.CounterID, columns.id()}
-		sum := sums[at]
-		if sum == nil {
-			if len(sums) == MaxSums {
-				return ErrManySums
-			}
-			sum = &Sum{Key: key, APIKey: apiKey, Columns: columns}
-			sums[at] = sum
-		}
-
-		sum.Provisional = sum.Provisional || r.Provisional
-		sum.Name = cmp.Or(name, sum.Name) // prefer the latest name
-		if r.Name.Prepaid {
-			sum.Prepaid += r.Units
-			return nil
-		}
-		isAllowance = isAllowance || r.Allowance
-		sum.Units += r.Units
-		sum.Lost += r.Lost
-		return nil
-	})
-	if err != nil {
+	t := &totals{query: &q, by: by, zone: zone, groups: map[row]*Sum{}, caveats: newCaveatFinder(q, by, zone)}
+	if err := f.Records(q, consumers, t.add); err != nil {
 		return Sums{}, err
 	}
-
-	list := make([]Sum, 0, len(sums))
-	for _, at := range slices.SortedFunc(maps.Keys(sums), row.compare) {
-		list = append(list, *sums[at])
-	}
-	if !isAllowance {
-		deductPrepaid(list)
-	}
-	return Sums{list, q.Limits, others, caveats.Caveats}, nil
+	return Sums{t.sorted(), q.Limits, others, t.caveats.Caveats}, nil
 }
 
 // unchosen returns the limits that differ from a chosen one only in their window.
@@ -264,9 +228,12 @@ type RecordedLimit struct {
 // Limits returns an API's or product's limits that have records, sorted by name.
 func (f *Files) Limits(q Query) ([]RecordedLimit, error) {
 	found := map[quota.LimitName]*RecordedLimit{}
+	var limit *RecordedLimit
 	err := f.each(q, func(b *Batch, i int) error {
 		r := &b.Records[i]
-		limit := found[r.Name]
+		if limit == nil || limit.Name != r.Name { // consecutive records usually share a limit
+			limit = found[r.Name]
+		}
 		if limit == nil {
 			limit = &RecordedLimit{Name: r.Name}
 			found[r.Name] = limit
@@ -403,12 +370,16 @@ func newCaveatFinder(q Query, by Group, zone *time.Location) *caveatFinder {
 	}
 }
 
-// add checks a record that is summed under key.
-func (f *caveatFinder) add(r *Record, key string) {
+// checkWindow checks the window of a record that is summed under key.
+func (f *caveatFinder) checkWindow(r *Record, key string) {
 	if f.Misaligned == nil && !r.Late && f.crossesBoundary(r, key) {
 		name := r.Name
 		f.Misaligned = &name
 	}
+}
+
+// checkConsumer checks whether a record's consumer changed during the window.
+func (f *caveatFinder) checkConsumer(r *Record) {
 	if r.hidden {
 		return
 	}

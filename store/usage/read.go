@@ -163,5 +163,5 @@ func (f *Files) Next(index uint64, part, n int, consumers Consumers) (list []Rec
 	if err != nil && !errors.Is(err, errEnough) {
 		return nil, err
 	}
-	return list, f.resolveNames(list, consumers, nil)
+	return list, f.resolveNames(list, consumers)
 }

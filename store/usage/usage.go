@@ -83,6 +83,8 @@ type Record struct {
 	earlier []*catalog.Consumer
 	// hidden is true if Query.Hides applies to every consumer that matches the record.
 	hidden bool
+	// caller is nil unless the caller can have a name.
+	caller *caller
 }
 
 // newRecord returns one of a batch's records, with the caller's name not yet resolved.
@@ -204,47 +206,68 @@ func (r *Record) CallerName() string {
 	return hex.EncodeToString(r.Caller[:8])
 }
 
-// Consumers looks up the current consumers.
-type Consumers interface {
-	// CallersOf calls visit for each consumer with access to an API or product, until visit returns false. The
-	// value that it passes is the key under which per-consumer limits count the consumer.
-	CallersOf(domain string, visit func(value string, c *catalog.Consumer) bool)
-}
+// maxBuffered is the most records for which Records reads the files only once.
+const maxBuffered = 1 << 14
 
-// resolveBatchSize is how many records are buffered while their callers' names are resolved.
-const resolveBatchSize = 1 << 16
-
-// Records calls visit for each matching record, in log order and in bounded memory. visit must not retain the
-// record.
+// Records calls visit for each matching record, in log order. Its memory grows with the number of callers, but not with
+// the number of records. visit must not retain the record.
 func (f *Files) Records(q Query, consumers Consumers, visit func(*Record) error) error {
-	var list []Record
-	flush := func() error {
-		if err := f.resolveNames(list, consumers, q.Hides); err != nil {
-			return err
-		}
-		for i := range list {
-			if r := &list[i]; q.Caller != "" && r.Name.By == quota.ByKey && r.Value != q.Caller {
-				continue
-			}
-			if err := visit(&list[i]); err != nil {
-				return err
-			}
-		}
-		list = list[:0]
-		return nil
-	}
-
+	names := f.newResolver(&q, consumers)
+	var buffered []Record
 	err := f.each(q, func(b *Batch, i int) error {
-		list = append(list, newRecord(b, i))
-		if len(list) == resolveBatchSize {
-			return flush()
+		names.want(&b.Records[i])
+		if len(buffered) <= maxBuffered {
+			buffered = append(buffered, newRecord(b, i))
 		}
 		return nil
 	})
+	if err == nil {
+		err = names.resolve()
+	}
 	if err != nil {
 		return err
 	}
-	return flush()
+
+	emit := func(r *Record) error {
+		if q.Caller != "" && r.Name.By == quota.ByKey && r.Value != q.Caller {
+			return nil
+		}
+		return visit(r)
+	}
+	if len(buffered) > maxBuffered {
+		return f.eachNamed(q, names, emit)
+	}
+
+	for i := range buffered {
+		names.name(&buffered[i])
+		if err := emit(&buffered[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// eachNamed reads the records again, once their callers have been resolved.
+func (f *Files) eachNamed(q Query, names *nameResolver, visit func(*Record) error) error {
+	var r Record
+	return f.each(q, func(b *Batch, i int) error {
+		r = newRecord(b, i)
+		if names.name(&r) {
+			return visit(&r)
+		}
+
+		// The batch was added in the meantime.
+		for j := range b.Records {
+			if b.Records[j].Source == r.Source {
+				names.want(&b.Records[j])
+			}
+		}
+		if err := names.resolve(); err != nil {
+			return err
+		}
+		names.name(&r)
+		return visit(&r)
+	})
 }
 
 // each visits the records that match q, without resolving callers' names. It therefore can't apply q.Caller to
@@ -297,7 +320,7 @@ func (f *Files) each(q Query, visit func(b *Batch, i int) error) error {
 				return err
 			}
 		}
-		return nil
+		return q.interrupted()
 	}
 
 	if err := f.archived(q.From, false, choose); err != nil {
@@ -332,121 +355,4 @@ func (f *Files) eachFormer(since time.Time, visit func(*Batch) error) error {
 		return err
 	}
 	return f.batches(Span{0, math.MaxUint64}, since, true, visit, nil)
-}
-
-// nameResolver resolves the callers of a list of records.
-type nameResolver struct {
-	list []Record
-	// first and next form a linked list of the records for each digest.
-	first map[quota.Digest]int32
-	next  []int32
-	// until holds one time per record: when the consumer version that best matches the record was replaced. It
-	// is 0 if there is no match yet.
-	until []int64
-	// begins is the start of each record's window, in ms.
-	begins []int64
-	// hides is Query.Hides, and may be nil.
-	hides func(consumer string) bool
-}
-
-// resolveNames fills in each record's Value, Consumer and Key.
-func (f *Files) resolveNames(list []Record, consumers Consumers, hides func(consumer string) bool) error {
-	if err := f.nameKeys(list, consumers); err != nil {
-		return err
-	}
-
-	n := nameResolver{
-		list:   list,
-		hides:  hides,
-		first:  map[quota.Digest]int32{},
-		next:   make([]int32, len(list)),
-		until:  make([]int64, len(list)),
-		begins: make([]int64, len(list)),
-	}
-	sources := map[quota.Source]bool{}
-	since := time.UnixMilli(math.MaxInt64)
-	for i := range list {
-		r := &list[i]
-		caller := r.Caller
-		_, byLabel := r.Name.By.Label()
-		hasName := byLabel || r.Name.By == quota.ByConsumer
-		if r.Key != (Key{}) {
-			caller = quota.DigestOf(r.Seed, []byte(r.Value))
-			r.hidden = hides != nil && hides(r.Value)
-		} else if caller == (quota.Digest{}) || !hasName {
-			continue
-		}
-
-		sources[r.Source] = true
-		n.next[i] = n.first[caller]
-		n.first[caller] = int32(i) + 1
-		begin := r.Begin()
-		n.begins[i] = begin.UnixMilli()
-		if begin.Before(since) {
-			since = begin
-		}
-	}
-	if len(sources) == 0 {
-		return nil
-	}
-
-	for s := range sources {
-		consumers.CallersOf(s.Owner, func(value string, c *catalog.Consumer) bool {
-			n.offer(&s, value, c, math.MaxInt64)
-			return true
-		})
-	}
-	return f.eachFormer(since, func(b *Batch) error {
-		for _, c := range b.Former {
-			for s := range sources {
-				n.offer(&s, c.CounterName(s.Owner), c, b.At)
-			}
-		}
-		return nil
-	})
-}
-
-// offer matches one version of a consumer against the records. The until argument is when that version was
-// replaced, in ms.
-func (n *nameResolver) offer(s *quota.Source, value string, c *catalog.Consumer, until int64) {
-	consumer := value
-	label, byLabel := s.Name.By.Label()
-	if byLabel {
-		value = c.Label(label)
-	}
-	if value == "" {
-		return
-	}
-
-	for at := n.first[quota.DigestOf(s.Seed, []byte(value))]; at != 0; at = n.next[at-1] {
-		r := &n.list[at-1]
-		if r.Source != *s {
-			continue
-		}
-
-		r.hidden = n.hides != nil && (r.hidden || r.Value == "") && n.hides(consumer)
-		over := r.ActualEnd().UnixMilli()
-		if !byLabel && until < over && until > n.begins[at-1] {
-			r.earlier = append(r.earlier, c)
-		}
-
-		if !closer(until, n.until[at-1], over) {
-			continue
-		}
-		n.until[at-1] = until
-		r.Value = value
-		if !byLabel {
-			r.Consumer = c
-		}
-	}
-}
-
-// closer compares two versions of a consumer, which were replaced at times a and b. It reports whether the
-// first is the better match for the given time. The best match is the first version replaced after that time
-// or, failing that, the last one replaced before it.
-func closer(a, b, at int64) bool {
-	if (a >= at) != (b >= at) {
-		return a >= at
-	}
-	return b == 0 || (a < b) == (a >= at)
 }

@@ -17,6 +17,8 @@ import (
 // people are the live consumers of all APIs in a test.
 type people []*catalog.Consumer
 
+func (p people) Narrow(*quota.Source, []quota.Digest, []string) Consumers { return p }
+
 func (p people) CallersOf(domain string, visit func(string, *catalog.Consumer) bool) {
 	for _, c := range p {
 		value := c.ID
