@@ -111,21 +111,14 @@ func (c control) CheckDelete(ctx context.Context, key string) error {
 		return err
 	}
 
-	list := c.n.store.Balances(key)
-	for i, b := range list {
-		if b.Reserved > 0 { // its node may have fallen silent since the latest command
-			list[i], _ = c.n.store.BalanceAt(key, b.Consumer, now)
-		}
-	}
-
-	if err := store.CheckDeletable(list); err != nil {
+	if err := c.n.store.CheckDeletable(key, now); err != nil {
 		return &admin.Rejection{Conflict: true, Message: err.Error(), Class: errclass.Of(err)}
 	}
 	return nil
 }
 
 // HasBalances implements admin.Balances.
-func (c control) HasBalances() bool { return len(c.n.store.Balances("")) > 0 }
+func (c control) HasBalances() bool { return c.n.store.HasBalances() }
 
 // Losses implements admin.Losses.
 func (c control) Losses(ctx context.Context, key string) []store.NamedLoss {
@@ -171,7 +164,11 @@ func (c control) Usage(ctx context.Context, q usage.Query, group usage.Group, zo
 	// Check both before summing. Otherwise a record that arrived in between would be omitted without a warning.
 	pending := c.n.store.UsagePending(q, now)
 	_, missing := c.n.store.Usage().Missing()
+	q.Interrupted = ctx.Err
 	sums, err := c.n.store.UsageSum(q, group, zone)
+	if ctx.Err() != nil {
+		return usage.Sums{}, false, admin.ErrSlowReport
+	}
 	if err != nil {
 		return usage.Sums{}, false, err
 	}

@@ -198,3 +198,7 @@ func (v view) Balance(product, consumer string) quota.Balance {
 	b, _ := v.store.BalanceAt(product, consumer, v.now)
 	return b
 }
+
+func (v view) FreeUnits(product string) map[string]uint64 { return v.store.FreeUnits(product) }
+
+func (v view) Version() store.Version { return v.store.Version() }

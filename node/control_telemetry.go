@@ -47,10 +47,6 @@ func (c control) Stats(ctx context.Context, q stats.Query) ([]stats.Point, []str
 	return points, missing, err
 }
 
-// maxScannedCallers caps the number of callers that an overview scans to find those closest to their limits. An
-// API that would exceed the cap is shown without callers.
-const maxScannedCallers = 500_000
-
 // nearCallers is how many callers an overview shows for each limit.
 const nearCallers = 3
 
@@ -97,7 +93,6 @@ func (c control) Overview(ctx context.Context) (admin.Overview, error) {
 func (c control) runningQuotas() (map[string][]quota.Reading, map[string][]admin.NearCaller) {
 	shared := map[string][]quota.Reading{}
 	now := c.n.cfg.Clock().UnixMilli()
-	seen := 0
 	var perCaller []string // APIs with per-caller counters
 	for _, key := range c.n.store.QuotaOwners() {
 		callers := 0
@@ -111,8 +106,7 @@ func (c control) runningQuotas() (map[string][]quota.Reading, map[string][]admin
 			}
 		}
 
-		if callers > 0 && seen+callers <= maxScannedCallers {
-			seen += callers
+		if callers > 0 {
 			perCaller = append(perCaller, key)
 		}
 	}
@@ -135,9 +129,7 @@ func (c control) ownerOf(key string, r *quota.CallerReading) *catalog.Consumer {
 	case r.By == quota.ByConsumer:
 		return c.n.store.FindCaller(key, r.Value)
 	case r.By == quota.ByKey:
-		if keys := c.FindKeys(key, r.Value); len(keys) == 1 {
-			return keys[0].Consumer
-		}
+		return c.n.store.KeyOwner(key, r)
 	}
 	return nil
 }

@@ -72,6 +72,7 @@ type server struct {
 	mux          *http.ServeMux
 	authFailures *authFailures
 	parsed       parseCache
+	statements   statementCache
 
 	memory            *memory.Budget
 	listings, reports queue

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/admin/support"
+	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -24,6 +25,10 @@ type View interface {
 	Consumers(key string, search catalog.ConsumerSearch) []*catalog.Consumer
 	// FindCaller is as in Quotas.
 	FindCaller(key, name string) *catalog.Consumer
+	// FreeUnits returns the free balances of a product's consumers, by ID.
+	FreeUnits(product string) map[string]uint64
+	// Version identifies the replica's current state.
+	Version() store.Version
 }
 
 // defaultFound is how many consumers a search returns without a limit.

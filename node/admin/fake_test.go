@@ -360,6 +360,10 @@ func (f *fakeControl) View(context.Context, ...string) (View, error) { return em
 // emptyView is a replica without consumers or counters.
 type emptyView struct{ View }
 
+func (emptyView) Version() store.Version { return store.Version{} }
+
+func (emptyView) FreeUnits(string) map[string]uint64 { return nil }
+
 func (emptyView) Now() int64 { return 0 }
 
 func (emptyView) Consumers(string, catalog.ConsumerSearch) []*catalog.Consumer { return nil }

@@ -464,18 +464,19 @@ func (s *server) routes() []route {
 				"and compares the `plans`.",
 		},
 		{
-			method: http.MethodGet,
-			path:   api.DomainsPath + "/{key}/statement",
-			role:   RoleRead,
-			scope:  byPath,
-			queue:  s.reports,
-			do:     s.getStatement,
+			method:  http.MethodGet,
+			path:    api.DomainsPath + "/{key}/statement",
+			role:    RoleRead,
+			scope:   byPath,
+			timeout: reportTimeout,
+			do:      s.getStatement,
 			params: params{
 				"month": text, "window": text, "search": text, "sort": text,
-				"offset": text, "limit": text, "csv": boolean,
+				"offset": text, "limit": text, "csv": boolean, "reuse": boolean,
 			},
 			help: "Lists a month's usage by consumer, including the running windows, " +
-				"with each one's current plan and balance. `search` matches IDs and names.",
+				"with each one's current plan and balance. `search` matches IDs and names. " +
+				"Further pages [reuse the first page's usage](#statements).",
 		},
 		{
 			method: http.MethodGet,
@@ -528,12 +529,13 @@ func (s *server) routes() []route {
 			help:   "Deletes a secret that no live API or draft uses.",
 		},
 		{
-			method: http.MethodGet,
-			path:   api.UsagePath,
-			role:   RoleRead,
-			scope:  byHandler,
-			queue:  s.reports,
-			do:     s.getUsage,
+			method:  http.MethodGet,
+			path:    api.UsagePath,
+			role:    RoleRead,
+			scope:   byHandler,
+			queue:   s.reports,
+			timeout: reportTimeout,
+			do:      s.getUsage,
 			params: params{
 				"domain": text, "month": text, "from": text, "to": text, "timeZone": text,
 				"by": text, "caller": text, "window": text, "columns": text, "running": boolean,

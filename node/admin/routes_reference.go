@@ -105,6 +105,7 @@ var ParamHelp = map[string]string{
 	"ratelimit": "`true` lists the rate limit service's domains instead of APIs",
 	"publicUrl": "a public URL for the API, or `document` to use the URLs in the OpenAPI document. Can be repeated",
 	"replace":   "`true` replaces an existing draft even if its title differs",
+	"reuse":     "`true` lets a statement's first page [reuse recent usage](#statements) too.",
 	"running": "`true` includes the windows that are not recorded yet, " +
 		"and marks the groups that they affect as provisional",
 	"scheme": "`http`, `https` or `http,https`",

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/admin/spreadsheet"
@@ -41,34 +42,20 @@ func (s *server) getStatement(r *request) (any, error) {
 	if err != nil || offset < 0 {
 		return nil, invalidParam("?offset", "must be an integer of at least 0")
 	}
-	column, descending := strings.CutPrefix(cmp.Or(r.query["sort"], "-units"), "-")
-	order := statementOrders[column]
-	if order == nil {
+	sort := cmp.Or(r.query["sort"], "-units")
+	if statementOrders[strings.TrimPrefix(sort, "-")] == nil {
 		return nil, invalidParam("?sort",
 			"must be consumer, name, plan, units, lost, prepaid or balance, with a leading - for descending order")
 	}
 
-	out, rows, err := s.statement(r, key)
+	isFurtherPage := (offset > 0 || r.query.is("reuse")) && !r.query.is("csv")
+	st, err := s.statement(r, statementKey{key, r.query["month"], r.query["window"], r.scope()}, isFurtherPage)
 	if err != nil {
 		return nil, err
 	}
 
-	if text := strings.ToLower(r.query["search"]); text != "" {
-		rows = slices.DeleteFunc(rows, func(row *api.StatementRow) bool {
-			return !strings.Contains(strings.ToLower(row.Consumer), text) && !strings.Contains(strings.ToLower(row.Name), text)
-		})
-	}
-	slices.SortFunc(rows, func(a, b *api.StatementRow) int {
-		result := order(a, b)
-		if descending {
-			result = -result
-		}
-		if result == 0 {
-			return strings.Compare(a.Consumer, b.Consumer)
-		}
-		return result
-	})
-
+	out := st.heading
+	rows := st.selectRows(r.query["search"], sort)
 	if r.query.is("csv") {
 		r.w.Header().Set("Content-Type", "text/csv; charset=utf-8")
 		return document{body: statementCSV(&out, rows)}, nil
@@ -88,26 +75,74 @@ func (s *server) getStatement(r *request) (any, error) {
 	return out, nil
 }
 
-// statement returns a statement's heading, and a row for each consumer that has usage or a balance.
-func (s *server) statement(r *request, key string) (out api.Statement, rows []*api.StatementRow, err error) {
+// statement returns an up-to-date statement. For a further page, it may leave out the requests since the first one.
+func (s *server) statement(r *request, key statementKey, isFurtherPage bool) (*statement, error) {
+	view, err := s.Control.View(r.Context())
+	if err != nil {
+		return nil, err
+	}
+
+	kept := s.reusableStatement(r, key, view, isFurtherPage)
+	if kept != nil && kept.version.Audited == view.Version().Audited && !r.query.is("csv") {
+		return kept, r.enter(s.listings)
+	}
+	if err := r.enter(s.reports); err != nil {
+		return nil, err
+	}
+
+	st := &statement{key: key, version: view.Version(), summed: time.Now()}
+	if kept != nil { // only the consumers and balances need to be read again
+		st.used = kept.used
+		st.summed = kept.summed
+		st.version.Applied = kept.version.Applied
+		st.version.Deployed = kept.version.Deployed
+	} else if st.used, err = s.usageByConsumer(r, key); err != nil {
+		return nil, err
+	}
+
+	st.heading, st.rows = s.statementRows(r, view, st.used)
+	s.statements.put(st)
+	return st, nil
+}
+
+// reusableStatement returns a kept statement whose usage is recent enough for the request, or nil.
+func (s *server) reusableStatement(r *request, key statementKey, view View, isFurtherPage bool) *statement {
+	kept := s.statements.get(key)
+	if kept == nil || kept.used.Incomplete || kept.version.Deployed != view.Version().Deployed {
+		return nil
+	}
+	if isFurtherPage {
+		return kept
+	}
+
+	isUnchanged := func() bool { return kept.version.Applied == view.Version().Applied }
+	isNewMonth := key.month == "" && !s.Clock().Before(kept.used.To)
+	if isNewMonth || !isUnchanged() {
+		return nil
+	}
+	_, err := s.Control.View(r.Context(), key.owner) // the nodes may have usage that they haven't reported yet
+	if err != nil || !isUnchanged() {
+		return nil
+	}
+	return kept
+}
+
+func (s *server) usageByConsumer(r *request, key statementKey) (*api.Usage, error) {
 	byConsumer := *r
 	byConsumer.query = query{
-		"domain":  key,
-		"month":   r.query["month"],
-		"window":  r.query["window"],
+		"domain":  key.owner,
+		"month":   key.month,
+		"window":  key.window,
 		"by":      string(usage.GroupCaller),
 		"running": "true",
 		"columns": string(usage.GroupPlan), // which warns about a change of plan within a window
 	}
-	used, err := s.usageReport(&byConsumer)
-	if err != nil {
-		return out, nil, err
-	}
-	view, err := s.Control.View(r.Context())
-	if err != nil {
-		return out, nil, err
-	}
+	return s.usageReport(&byConsumer)
+}
 
+// statementRows returns a statement's heading, and a row for each consumer that has usage or a balance.
+func (s *server) statementRows(r *request, view View, used *api.Usage) (out api.Statement, rows []*api.StatementRow) {
+	key := used.Domain
 	live := s.Control.Units(r.Context())
 	owner := live.API(key)
 	isPrepaid := owner != nil && owner.Product != nil && owner.Product.Prepaid
@@ -120,7 +155,7 @@ func (s *server) statement(r *request, key string) (out api.Statement, rows []*a
 		HasBalances: used.Prepaid != 0 || isPrepaid,
 		Provisional: used.Provisional,
 		Incomplete:  used.Incomplete,
-		Warnings:    used.Warnings,
+		Warnings:    slices.Clip(used.Warnings),
 	}
 	if len(used.Conditions) == 0 {
 		out.Unit = out.BalanceUnit
@@ -145,12 +180,9 @@ func (s *server) statement(r *request, key string) (out api.Statement, rows []*a
 		row.Name = c.Name
 		row.Plan = c.Plan
 	}
-	anyBalances := s.Control.HasBalances()
+	balances := view.FreeUnits(key)
 	for _, c := range view.Consumers(key, catalog.ConsumerSearch{}) {
-		var balance int64
-		if anyBalances {
-			balance = int64(view.Balance(key, c.ID).Free)
-		}
+		balance := int64(balances[c.ID])
 		row := byName[c.CounterName(key)]
 		if row == nil && balance == 0 {
 			continue
@@ -175,7 +207,7 @@ func (s *server) statement(r *request, key string) (out api.Statement, rows []*a
 	}
 
 	out.Warnings = append(out.Warnings, formerPlanWarnings(used.Groups, byName)...)
-	return out, rows, nil
+	return out, rows
 }
 
 // formerPlanWarnings warns if any usage was recorded under a plan other than the current one, which the rows show.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net/http"
 	"slices"
 	"strconv"
 	"time"
@@ -23,6 +24,13 @@ type Usage interface {
 	// RunningUsage captures the usage of an API or product that has no records yet, including all completed requests.
 	RunningUsage(ctx context.Context, key string) (*usage.Running, error)
 }
+
+// reportTimeout allows for summing tens of millions of records.
+const reportTimeout = time.Minute
+
+// ErrSlowReport means that a usage report was stopped, because it timed out or its client left (HTTP 503).
+var ErrSlowReport error = rejection(http.StatusServiceUnavailable,
+	"the usage report took too long on this node; try again, or choose a shorter time range")
 
 func (s *server) getUsage(r *request) (any, error) { return s.usageReport(r) }
 
@@ -95,8 +103,14 @@ func (s *server) usageReport(r *request) (*api.Usage, error) {
 
 	out.Warnings = s.usageWarnings(r, &parsed, &sums)
 	addUsageUnits(&out, s.Control.Units(r.Context()), sums.Limits)
+	if r.Context().Err() != nil { // some warnings may be missing
+		return nil, ErrSlowReport
+	}
 	return &out, nil
 }
+
+// noLabels is read-only, and shared by up to a million groups.
+var noLabels = map[string]string{}
 
 func newUsageGroup(g *usage.Sum) api.UsageGroup {
 	out := api.UsageGroup{
@@ -110,7 +124,10 @@ func newUsageGroup(g *usage.Sum) api.UsageGroup {
 		Provisional: g.Provisional,
 	}
 	if g.Columns != nil {
-		out.Consumer = &api.UsageConsumer{Plan: g.Columns.Plan, Labels: map[string]string{}}
+		out.Consumer = &api.UsageConsumer{Plan: g.Columns.Plan, Labels: noLabels}
+		if len(g.Columns.Labels) > 0 {
+			out.Consumer.Labels = map[string]string{}
+		}
 		for _, l := range g.Columns.Labels {
 			out.Consumer.Labels[l.Name] = l.Value
 		}

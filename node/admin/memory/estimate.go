@@ -22,7 +22,7 @@ const (
 	perWideField = 400
 	perWideItem  = 120
 
-	perYAMLNode         = 240
+	perYAMLNode         = 270
 	perExportedYAMLNode = 1200
 	perSchema           = 1500
 	perInstruction      = 100 // of a regular expression

@@ -96,10 +96,11 @@ function heard(event) {
 
 // trouble renders a load error under a heading of the given level.
 function trouble(error, heading = "h1") {
-  const titles = { 0: "The node is not responding", 403: "Your role does not allow this", 404: "Not found", 503: "The cluster is unavailable" };
+  const lacksQuorum = error.status === 503 && !/took too long on this node|this node is busy/.test(error.message);
+  const titles = { 0: "The node is not responding", 403: "Your role does not allow this", 404: "Not found", 503: lacksQuorum ? "The cluster is unavailable" : "The node is busy" };
   return el("div", { class: "card trouble", role: "alert" },
     el(heading, {}, titles[error.status] ?? "Something went wrong"), el("p", {}, sentence(error.message)),
-    error.status === 503 && el("p", { class: "soft" }, "Without a quorum, the cluster cannot make changes or serve consistent reads, but the nodes keep serving your APIs. ", !caller?.scope && [el("a", { href: "#/cluster" }, "See which nodes are up"), "."]),
+    lacksQuorum && el("p", { class: "soft" }, "Without a quorum, the cluster cannot make changes or serve consistent reads, but the nodes keep serving your APIs. ", !caller?.scope && [el("a", { href: "#/cluster" }, "See which nodes are up"), "."]),
     el("button", { onclick: show }, "Try again"));
 }
 
@@ -159,10 +160,17 @@ async function show() {
       for (const [name, value] of Object.entries(more)) value ? query.set(name, value) : query.delete(name);
       window.history.replaceState(null, "", `#/${path}${query.size > 0 ? "?" + query : ""}`);
     },
-    // every runs a function periodically while the page is visible.
+    // every runs a function periodically while the page is visible. Runs never overlap, and a slow one delays the next.
     every(seconds, run) {
-      const timer = setInterval(() => document.hidden || run().catch(failed), seconds * 1000);
-      signal.addEventListener("abort", () => clearInterval(timer));
+      let restUntil = 0;
+      const timer = setInterval(async () => {
+        const began = performance.now();
+        if (signal.aborted) return clearInterval(timer);
+        if (document.hidden || began < restUntil) return;
+        restUntil = Infinity;
+        await run().catch(failed);
+        restUntil = performance.now() + Math.min(2 * (performance.now() - began), 5000);
+      }, seconds * 1000);
     },
     reload: show,
   };

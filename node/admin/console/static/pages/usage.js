@@ -20,22 +20,24 @@ export async function usage(context, key) {
   const search = el("input", { type: "search", value: chosen.search, spellcheck: "false", placeholder: "ID or name" });
   const shown = el("div", {});
   const path = (more) => `${at(key)}/statement?${new URLSearchParams({ month: chosen.month, window: chosen.window, search: chosen.search, sort: chosen.sort, ...more })}`;
-  let turn = 0, timer, reported = "";
-  async function draw() {
-    const mine = ++turn;
+  let latest, timer, reported = "";
+  // draw cancels the previous request, so that the node stops working on it. With reuse, the node doesn't sum the month again.
+  async function draw(reuse) {
+    latest?.abort();
+    const mine = latest = new AbortController();
     shown.setAttribute("aria-busy", "true");
-    const view = await part(get(path({ offset: chosen.offset, limit: most }), { signal }).then((s) => {
+    const view = await part(get(path({ offset: chosen.offset, limit: most, ...(reuse && { reuse }) }), { signal: AbortSignal.any([signal, mine.signal]) }).then((s) => {
       reported = s.from.slice(0, 7);
       return statement(s, chosen, change);
     }));
-    if (mine !== turn) return;
+    if (mine !== latest) return;
     shown.removeAttribute("aria-busy");
     put(shown, view);
   }
   function change(more) {
     Object.assign(chosen, { offset: 0 }, more);
     address(chosen);
-    draw().catch(failed);
+    draw(!("month" in more || "window" in more)).catch(failed);
   }
   const save = async () => download(`${key}-${reported}.csv`, "\ufeff" + await call("GET", path({ csv: true }), { raw: true, signal }));
   owner.addEventListener("change", () => { location.hash = `#/usage/${encodeURIComponent(owner.value)}${chosen.month && "?" + new URLSearchParams({ month: chosen.month })}`; });
