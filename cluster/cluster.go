@@ -96,6 +96,7 @@ type Cluster struct {
 	leaderMoved *signal
 	hint        hint
 	hasDiverged atomic.Bool // true once the diverged field is set
+	lagging     atomic.Bool // true while slow writes keep the replica more than maxLag behind
 	closing     atomic.Bool // true once peers can no longer count on this node for their quorum
 	// changes is a semaphore that allows one membership change at a time.
 	changes chan struct{}

@@ -173,7 +173,7 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 }
 
 // Refresh blocks until this node's replica reflects every change that any node acknowledged before the call. It
-// returns the leader's cluster time.
+// returns the leader's cluster time if the leader has responded, even if the replica then fails to catch up.
 func (c *Cluster) Refresh(ctx context.Context) (now int64, err error) {
 	type read struct {
 		index uint64

@@ -10,10 +10,12 @@ import (
 
 // problems describes what this node knows to be wrong with it. A wrong clock only shows next to the other members'.
 func (c *Cluster) problems() (list []string) {
-	if hung := c.store.DiskHung(); hung != "" {
-		list = append(list, "unresponsive disk: "+hung)
-	} else if slow := c.store.DiskSlow(); slow != "" {
-		list = append(list, "slow disk: "+slow)
+	if disk, _ := c.DiskProblem(); disk != "" {
+		kind := "slow disk: "
+		if c.store.DiskHung() != "" {
+			kind = "unresponsive disk: "
+		}
+		list = append(list, kind+disk)
 	}
 
 	if diverged := c.Diverged(); diverged != "" {
@@ -22,27 +24,51 @@ func (c *Cluster) problems() (list []string) {
 	return list
 }
 
-// probePoll is how often a node checks whether its disk needs a probe.
-const probePoll = 500 * time.Millisecond
+// DiskProblem describes this node's disk if it is slow or hung. The stale result is set if that keeps the node from
+// learning of changes, such as a revoked key, in which case clients should use other nodes.
+func (c *Cluster) DiskProblem() (problem string, stale bool) {
+	if hung := c.store.DiskHung(); hung != "" {
+		return hung, true
+	}
 
-// probeDisk keeps measuring this node's disk after a slow write, even if the cluster is idle.
+	slow := c.store.DiskSlow()
+	switch {
+	case slow == "":
+		return "", false
+	case c.lagging.Load():
+		return fmt.Sprintf("%s, and the node is more than %v behind the leader", slow, maxLag), true
+	}
+	return slow, false
+}
+
+const (
+	// probeInterval is the delay between the probes of a disk that has had slow writes.
+	probeInterval = 2 * time.Second
+	// maxLag is how long a node with a slow disk may take to apply a change and still be ready.
+	maxLag = 10 * time.Second
+)
+
+// probeDisk makes linearizable reads while this node's disk has had slow writes. Each one writes a barrier entry, which
+// measures the disk even in an idle cluster, and shows whether the replica keeps up.
 func (c *Cluster) probeDisk(ctx context.Context) {
-	tick := time.NewTicker(probePoll)
-	defer tick.Stop()
-
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-time.After(probeInterval):
 		}
 
-		if c.store.DiskNeedsProbe() {
-			probe, cancel := context.WithTimeout(ctx, leaderWait)
-			_, _ = c.Refresh(probe) // all that matters is the barrier entry, which every member writes
-			cancel()
-		}
+		c.lagging.Store(c.store.HasSlowWrites() && c.lagsBehind(ctx))
 	}
+}
+
+// lagsBehind reports whether the leader responds, but this node doesn't reach its state within maxLag.
+func (c *Cluster) lagsBehind(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, maxLag)
+	defer cancel()
+
+	leaderTime, err := c.Refresh(ctx)
+	return leaderTime != 0 && err != nil
 }
 
 // noteWrongClocks adds a problem to each member whose clock is wrong. The log's time is logAhead ms ahead of this

@@ -204,10 +204,10 @@ func (c control) Ready() ([]admin.Check, bool) {
 		{Name: "serving", Problem: n.servingProblem()},
 	}
 
-	if hung := n.store.DiskHung(); hung != "" {
-		checks = append(checks, admin.Check{Name: "disk", Problem: hung})
-	} else if slow := n.store.DiskSlow(); slow != "" {
-		checks = append(checks, admin.Check{Name: "disk", Note: slow})
+	if problem, stale := n.cluster.DiskProblem(); stale {
+		checks = append(checks, admin.Check{Name: "disk", Problem: problem})
+	} else if problem != "" {
+		checks = append(checks, admin.Check{Name: "disk", Note: problem})
 	}
 	if note := n.brokenFiles(); note != "" {
 		checks = append(checks, admin.Check{Name: "files", Note: note})

@@ -160,6 +160,10 @@ func quorumAdvice(members []api.MemberStatus) string {
 	}
 
 	quorum := voters/2 + 1
+	hasProblem := slices.ContainsFunc(members, func(m api.MemberStatus) bool { return m.Problem != "" })
+	if reachable >= quorum && hasProblem {
+		return "This node reaches a quorum, but not every member is healthy. Try again through a healthy one"
+	}
 	if reachable >= quorum {
 		return "This node reaches a quorum, so try again in a few seconds. " +
 			"If that doesn't help, check tollgate ready and the nodes' logs"

@@ -130,14 +130,8 @@ func (l *Log) DiskSlow() string {
 	return ""
 }
 
-// probeAfter is how long a disk may be idle after a slow write before it should be measured again.
-const probeAfter = 2 * time.Second
-
-// DiskNeedsProbe reports whether it takes another log entry to find out if the disk is slow, or has recovered.
-func (l *Log) DiskNeedsProbe() bool {
-	writes := l.disk.latency()
-	return writes.score > 0 && !writes.writing && l.disk.clock.now()-writes.ended >= probeAfter
-}
+// HasSlowWrites reports whether any recent write was slow. Only further writes can change that.
+func (l *Log) HasSlowWrites() bool { return l.disk.latency().score > 0 }
 
 // watchDisk logs when the disk hangs. If this node is the leader and another voter could take over, it also
 // fails the node. A follower just waits, because it is not holding anything up.

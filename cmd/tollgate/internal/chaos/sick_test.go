@@ -4,6 +4,7 @@ package chaos
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -44,7 +45,7 @@ var sicknesses = []struct {
 	name   string
 	strike func(r *sickRun, leader, follower *node)
 }{
-	{"the leader's disk is slow", func(r *sickRun, leader, _ *node) { r.slowDisk(leader) }},
+	{"the leader's disk is slow", func(r *sickRun, leader, _ *node) { r.slowLeader(leader) }},
 	{"a clock is behind, and the leader crashes", func(r *sickRun, leader, follower *node) {
 		r.wrongClock(follower, -time.Hour, leader)
 	}},
@@ -52,7 +53,7 @@ var sicknesses = []struct {
 	{"a clock is ahead, and the leader crashes", func(r *sickRun, leader, follower *node) {
 		r.wrongClock(follower, 400*24*time.Hour, leader)
 	}},
-	{"a follower's disk is slow", func(r *sickRun, _, follower *node) { r.slowDisk(follower) }},
+	{"a follower's disk is slow", func(r *sickRun, leader, follower *node) { r.slowFollower(follower, leader) }},
 }
 
 // TestSickNode checks guarantee 8 under a plan with a rate limit, a monthly allowance and a balance. In the end, the
@@ -193,11 +194,30 @@ func (r *sickRun) awaitNamed(sick *node, pattern string) {
 	r.awaitStatus(r.c.nodes[(sick.i+1)%3], regexp.MustCompile(sick.id+pattern).MatchString)
 }
 
-func (r *sickRun) slowDisk(sick *node) {
+func (r *sickRun) slowLeader(sick *node) {
 	r.markExempt(sick)
 	cure := sick.delaySyncs(700 * time.Millisecond)
 	defer cure()
 
+	r.awaitNamed(sick, " is unhealthy: slow disk")
+	r.awaitService()
+}
+
+// slowFollower also makes the log grow faster than the follower can store it.
+func (r *sickRun) slowFollower(sick, leader *node) {
+	r.markExempt(sick)
+	cure := sick.delaySyncs(2 * time.Second)
+	defer cure()
+
+	require(r.t, r.c.await(sick.id+" is unready because it lags", healTimeout, func() error {
+		for range 20 {
+			_, _ = r.c.readings(leader, "llm") // each read writes a barrier entry
+		}
+		if sick.ready() == nil {
+			return errors.New("it is ready")
+		}
+		return nil
+	}))
 	r.awaitNamed(sick, " is unhealthy: slow disk")
 	r.awaitService()
 }
