@@ -9,3 +9,6 @@ func (c *Cluster) ResponseWith(response func(ctx context.Context, from string, m
 
 // CopyUsage copies missing usage records now instead of at the next interval.
 func (c *Cluster) CopyUsage(ctx context.Context) error { return c.copyUsage(ctx) }
+
+// ExpireUsage deletes old usage records now instead of at the next interval.
+func (c *Cluster) ExpireUsage() error { return c.expireUsage() }

@@ -46,15 +46,22 @@ func (c *Cluster) watchUsage(ctx context.Context) {
 		if err := c.copyUsage(ctx); err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("cannot copy usage records from all members; retrying", "error", err)
 		}
-		if days := c.cfg.UsageDays; days > 0 {
-			// A fast clock must not delete records early.
-			now := time.UnixMilli(min(c.cfg.Clock().UnixMilli(), c.store.LogTime()))
-			if err := c.store.Usage().Expire(now.AddDate(0, 0, -days)); err != nil {
-				c.cfg.Logger.Warn("cannot delete old usage records", "error", err)
-			}
+		if err := c.expireUsage(); err != nil {
+			c.cfg.Logger.Warn("cannot delete old usage records", "error", err)
 		}
 		pause.Reset(usageEvery)
 	}
+}
+
+// expireUsage deletes the records that are too old by both this node's clock and the log's time, so that a fast clock
+// deletes nothing early.
+func (c *Cluster) expireUsage() error {
+	if c.cfg.UsageDays <= 0 {
+		return nil
+	}
+
+	now := time.UnixMilli(min(c.cfg.Clock().UnixMilli(), c.store.LogTime()))
+	return c.store.Usage().Expire(now.AddDate(0, 0, -c.cfg.UsageDays))
 }
 
 // copyUsage asks each member for every missing range. If all members have responded and none has the records,

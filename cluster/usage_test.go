@@ -41,3 +41,33 @@ func TestCopyUsageSkipsUnfillableGap(t *testing.T) {
 		t.Errorf("the first gap is %v, %v; want it to end at %d", gap, ok, far)
 	}
 }
+
+// TestFastClockKeepsUsage checks that a node whose clock is far ahead doesn't take its usage records for old ones.
+func TestFastClockKeepsUsage(t *testing.T) {
+	t.Parallel()
+	const years = 50 // the files' times come from the kernel, which make test-clock leaves behind
+
+	c := nodetest.Start(t, 2, func(cfg *nodetest.Config) {
+		cfg.UsageDays = years * 365
+		if cfg.ID == "n2" {
+			cfg.Clock = func() time.Time { return time.Now().AddDate(years+1, 0, 0) }
+		}
+	})
+	fast := c.Nodes[1]
+
+	const far = 1 << 30 // beyond the real log
+	files := fast.Store().Usage()
+	record := quota.Record{Source: quota.Source{Owner: "d"}, Units: 7}
+	files.Add(usage.Batch{Index: far, At: time.Now().UnixMilli(), Records: []quota.Record{record}})
+	if err := files.Restored(2 * far); err != nil { // closes the file, which lets it expire
+		t.Fatal(err)
+	}
+
+	if err := fast.Cluster().ExpireUsage(); err != nil {
+		t.Fatal(err)
+	}
+	list, err := fast.Store().UsageSum(usage.Query{Owner: "d"}, usage.GroupNone, nil)
+	if err != nil || len(list.Groups) != 1 {
+		t.Errorf("the usage is %+v, %v; want one record", list, err)
+	}
+}

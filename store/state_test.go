@@ -320,21 +320,20 @@ func TestNewTermKeepsLeases(t *testing.T) {
 	}
 
 	s := newState()
-	for i, e := range []struct {
-		term, stampedIn uint64
-		time            int64
-		command         Command
-	}{
-		{1, 1, 1000, Command{Kind: KindCatalog, Catalog: &deploy}},
-		{1, 1, 1000, submit(quota.Batch{Node: "n1", Seq: 1, Takes: []quota.Take{take(1, 1)}})},
-		{1, 1, 1000, submit(quota.Batch{Node: "n1", Seq: 2, Reports: []quota.Report{{Counter: of(1), Want: 20}}})},
-		{2, 1, 1001, Command{Kind: KindCheckpoint}},
-		{2, 2, 60_000, submit(quota.Batch{Node: "n2", Seq: 1, Takes: []quota.Take{take(1000, 1)}})},
-	} {
-		e.command.Level = Level9
-		e.command.Term = e.stampedIn
-		e.command.Time = e.time
-		s.apply(uint64(i+1), e.term, mustDecode(t, e.command.Append(nil)))
+	apply := func(term, stampedIn uint64, time int64, c Command) {
+		c.Level = Level9
+		c.Term = stampedIn
+		c.Time = time
+		s.apply(s.applied+1, term, mustDecode(t, c.Append(nil)))
+	}
+
+	apply(1, 1, 1000, Command{Kind: KindCatalog, Catalog: &deploy})
+	apply(1, 1, 1000, submit(quota.Batch{Node: "n1", Seq: 1, Takes: []quota.Take{take(1, 1)}}))
+	apply(1, 1, 1000, submit(quota.Batch{Node: "n1", Seq: 2, Reports: []quota.Report{{Counter: of(1), Want: 20}}}))
+
+	apply(2, 1, 1001, Command{Kind: KindCheckpoint})
+	for i := range uint64(20) { // a holder also gets several entries in which to return its lease
+		apply(2, 2, 60_000, submit(quota.Batch{Node: "n2", Seq: i + 1, Takes: []quota.Take{take(1000, 1)}}))
 	}
 
 	if got := s.quota.Readings("d", 60_000)[0]; got.Lost != 0 || got.Leased != 20 {
