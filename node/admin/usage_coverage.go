@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// A limit records usage only while it is deployed. This file finds the part of a report's period in which it wasn't.
+// A limit records usage only while it is deployed. This file finds the limits that were added too late for a report.
 
 // liveRevision holds the limits of a revision, and the time from which it was live.
 type liveRevision struct {
@@ -58,27 +58,21 @@ func findLimit(limits []quota.Limit, name quota.LimitName) *quota.Limit {
 	return nil
 }
 
-// coverageGap returns a limit that was added or removed so that it missed a part of the query's period, and says when.
-// The limit is nil if there is no such gap.
-func coverageGap(timeline []liveRevision, name quota.LimitName, q *usageQuery) (_ *quota.Limit, event string) {
-	var gapBegan time.Time
-	var previous, removed *quota.Limit
-	for i, rev := range timeline {
-		limit := findLimit(rev.limits, name)
-		switch {
-		case limit == nil && (i == 0 || previous != nil):
-			gapBegan = rev.since
-			removed = previous
-		case limit != nil && i > 0 && previous == nil && rev.since.After(q.From) && gapBegan.Before(q.To):
-			return limit, "was only added at " + rev.since.In(q.zone).Format(time.RFC3339)
+// addedLate returns a limit and the time when it was added, if the API was live without it earlier in the query's period.
+func addedLate(timeline []liveRevision, name quota.LimitName, q *usageQuery) (*quota.Limit, time.Time) {
+	missing := false
+	for _, rev := range timeline {
+		switch limit := findLimit(rev.limits, name); {
+		case limit == nil && rev.since.Before(q.To):
+			missing = true
+		case limit == nil:
+		case missing && rev.since.After(q.From):
+			return limit, rev.since
+		default:
+			missing = false
 		}
-		previous = limit
 	}
-
-	if previous != nil || !gapBegan.Before(q.To) {
-		return nil, ""
-	}
-	return removed, "was removed at " + gapBegan.In(q.zone).Format(time.RFC3339)
+	return nil, time.Time{}
 }
 
 // partialCoverage explains why the summed limits may have missed requests, or returns "". If nothing was summed, it
@@ -99,14 +93,14 @@ func (s *server) partialCoverage(r *request, q *usageQuery, summed []quota.Limit
 	}
 
 	for _, name := range names {
-		switch limit, event := coverageGap(timeline, name, q); {
+		switch limit, added := addedLate(timeline, name, q); {
 		case limit == nil && len(summed) == 0:
 			return ""
 		case limit != nil && !limit.Prepaid:
 			unit := s.Control.Units(r.Context()).OfLimit(q.Owner, limit)
-			message = fmt.Sprintf("the meter or limit %q %s, so this report doesn't cover the whole period. "+
+			message = fmt.Sprintf("the meter or limit %q was only added at %s, so this report doesn't cover the whole period. "+
 				"If another limit was deployed throughout, choose it with --window",
-				unit.SpellLimit(limit, limit.Max), event)
+				unit.SpellLimit(limit, limit.Max), added.In(q.zone).Format(time.RFC3339))
 		}
 	}
 	return message

@@ -279,7 +279,7 @@ const (
 	// UsageStatuses means that the limits that were summed don't count just the successful responses, although the
 	// deployed limits suggest that only those are billed.
 	UsageStatuses = "statuses"
-	// UsagePartial means that a limit that was summed was not deployed for the whole period.
+	// UsagePartial means that a limit that was summed was added after the period began.
 	UsagePartial = "partial"
 	// UsageMixedUnits means that only some of the limits that were summed are in dollars.
 	UsageMixedUnits = "mixedUnits"
