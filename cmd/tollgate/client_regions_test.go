@@ -76,6 +76,11 @@ func TestSeveralRegions(t *testing.T) {
 	}
 	expect("keys delete shop kim "+prefix, "Region ONE:\n"+prefix+"…: deleted\nRegion TWO:\n"+prefix+"…: deleted\n")
 
+	run(both, "keys add shop kim --expires 2h", cli.Done)
+	if got := run(both, "keys rotate shop kim", cli.Done); !strings.Contains(got.err, "with one that never expires") {
+		t.Errorf("the warning is missing: %+v", got)
+	}
+
 	// The delete reaches the second region even if the first has nothing to delete.
 	run(urls[0], "delete shop --confirm shop", cli.Done)
 	expect("delete shop --confirm shop", "Region TWO:\nshop: deleted\n")

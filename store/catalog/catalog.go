@@ -10,6 +10,7 @@ package catalog
 import (
 	"errors"
 	"fmt"
+	"iter"
 
 	"github.com/tidwall/btree"
 
@@ -259,6 +260,9 @@ func (s *State) Entry(key string) (Entry, bool) {
 	}
 	return Entry{}, false
 }
+
+// Entries yields all APIs and products, sorted by key. The entries are read-only.
+func (s *State) Entries() iter.Seq2[string, *Entry] { return s.entries.Scan }
 
 // Summaries lists all APIs, sorted by key.
 func (s *State) Summaries() []Summary {

@@ -139,20 +139,19 @@ func (c *Comparison) AddDeploy(state *catalog.State, deployed []*config.API, del
 	}
 
 	closed := exclusiveOffers(deployed)
-	for _, summary := range state.Summaries() {
-		key := summary.Key
+	for key, entry := range state.Entries() {
 		if isDeleted[key] {
 			c.addAll(state, key, c.deletionOf(key))
 			continue
 		}
 
-		if changed[key] || includesAny(summary.Offer, changed) {
+		if changed[key] || includesAny(entry.Deployed.Offer, changed) {
 			state.EachConsumerOf(key, func(consumer *catalog.Consumer) bool {
 				c.Add(consumer, consumer)
 				return true
 			})
 		}
-		c.addLockedOut(state, &summary, closed)
+		c.addLockedOut(state, entry, closed)
 	}
 }
 
@@ -203,11 +202,11 @@ func isExclusive(api *config.API) bool {
 }
 
 // addLockedOut adds an API's own consumers if one of the products starts to sell it exclusively.
-func (c *Comparison) addLockedOut(state *catalog.State, api *catalog.Summary, products []*config.API) {
+func (c *Comparison) addLockedOut(state *catalog.State, api *catalog.Entry, products []*config.API) {
 	for _, product := range products {
 		old := c.Before.API(product.Key)
 		wasClosed := isExclusive(old) && c.termsOf(old).includes(api.Key)
-		if wasClosed || !describe.IsAPI(api) || !c.termsOf(product).includes(api.Key) {
+		if wasClosed || api.Draft.Offer != nil || !c.termsOf(product).includes(api.Key) {
 			continue
 		}
 

@@ -163,6 +163,9 @@ func (c *Comparison) effectsOf(t transition) []effect {
 	}
 
 	check.compareOwners()
+	if c.Operation == Restore {
+		check.compareRevived()
+	}
 	for _, api := range c.apisOf(c.Before, t.from.owner) {
 		if next := c.After.API(api.Key); api != check.old && next != nil && next != api {
 			check.compareLimits(api, next)
@@ -294,7 +297,6 @@ func (c *termsCheck) changeOf(owner *config.API, was, is *quota.Limit, from, to 
 func redefinition(was, is *quota.Limit, from, to uint64, apis []*config.API) string {
 	const keeps = ", but the current counts and individual limits keep their numbers, " +
 		"so callers can be locked out or get too much; to start from zero, use another window or tollgate quota reset"
-	hasCosts := func(api *config.API) bool { return api.Plugins.LLM != nil || describe.HasCosts(api) }
 	changesUnit := was.CountsRequests != is.CountsRequests && slices.ContainsFunc(apis, hasCosts)
 
 	switch {
@@ -314,6 +316,14 @@ func redefinition(was, is *quota.Limit, from, to uint64, apis []*config.API) str
 		return "with then: prepaid, it no longer rejects requests, and those within it are free"
 	}
 	return ""
+}
+
+// hasCosts reports whether a request to an API can cost anything but one unit.
+func hasCosts(api *config.API) bool {
+	hasPricedTool := func(e config.Endpoint) bool {
+		return slices.ContainsFunc(e.Tools(), func(t config.Tool) bool { return t.UsageCost != nil })
+	}
+	return api.Plugins.LLM != nil || describe.HasCosts(api) || slices.ContainsFunc(api.Endpoints, hasPricedTool)
 }
 
 // countsConsumers reports whether all callers of a limit are consumers.
