@@ -87,3 +87,35 @@ func heap() uint64 {
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc
 }
+
+// BenchmarkLargeImport measures the longest time for which one piece of an import of 400,000 consumers holds up the log.
+func BenchmarkLargeImport(b *testing.B) {
+	list := make([]catalog.ConsumerImport, 400_000)
+	for i := range list {
+		list[i] = catalog.ConsumerImport{ID: fmt.Sprintf("customer-%07d", i), Keys: [][sha256.Size]byte{numberedKey(i)}}
+	}
+	change := catalog.ImportConsumers("shop", list)
+	pieces := splitIntoPieces(change.Append(nil))
+
+	for name, level := range map[string]FeatureLevel{"plain": Level7, "staged": Level9} {
+		b.Run(name, func(b *testing.B) {
+			var longest time.Duration
+			for b.Loop() {
+				m := newMachine(func(string, uint64) {}, nil)
+				apply := func(c Command) {
+					c.Level = level
+					longest = max(longest, elapsed(func() { m.Apply(m.state.applied+1, 1, c.Append(nil)) }))
+				}
+
+				apply(Command{Kind: KindCatalog, Catalog: new(catalog.Put(config.Draft{Key: "shop", Document: []byte("{}")}, true))})
+				for _, p := range pieces {
+					if m.state.pieces != nil {
+						p.FirstIndex = m.state.pieces.firstIndex
+					}
+					apply(Command{Kind: KindPiece, Piece: p})
+				}
+			}
+			b.ReportMetric(longest.Seconds()*1e3, "ms/longest-piece")
+		})
+	}
+}

@@ -74,9 +74,9 @@ type server struct {
 	parsed       parseCache
 	statements   statementCache
 
-	memory            *memory.Budget
-	listings, reports queue
-	overloads         prometheus.Counter
+	memory                     *memory.Budget
+	listings, reports, rereads queue
+	overloads                  prometheus.Counter
 }
 
 // New returns the handler for the admin listener. It is safe for concurrent use.
@@ -105,6 +105,7 @@ func New(cfg Config) http.Handler {
 		memory:       memory.NewBudget(cfg.SpareMemory),
 		listings:     make(queue, maxListings),
 		reports:      make(queue, maxReports),
+		rereads:      make(queue, maxRereads),
 		overloads: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tollgate_admin_overloads_total",
 			Help: "Admin requests that needed more memory than the node could spare, or timed out behind other large ones.",

@@ -283,6 +283,7 @@ func (s *server) liveNeighbors(r *request) *review.Neighbors {
 
 // reread parses a stored revision to recover its warnings. It returns nil if that fails.
 func (s *server) reread(rev catalog.Revision) *reader.Document {
+	defer s.beginReread(&rev)()
 	stored, err := rev.JSON()
 	if err != nil {
 		return nil

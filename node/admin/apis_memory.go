@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/tollgate/tollgate/node/admin/memory"
+	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
@@ -59,4 +60,20 @@ func (r *request) parseDocument(raw []byte, opts reader.Options) (*reader.Docume
 		return nil, failure
 	}
 	return doc, err
+}
+
+// At most maxRereads requests at a time may decompress or parse a stored revision that needs more than largeReread bytes.
+const (
+	maxRereads  = 2
+	largeReread = 1 << 20
+)
+
+// beginReread waits until a request may look something up in a stored revision. Unlike queueToReread, it suits frequent
+// requests such as sign-ups, because their turn ends before they wait for the cluster. Calls must not be nested.
+func (s *server) beginReread(rev *catalog.Revision) (end func()) {
+	if memory.ToReread(*rev) <= largeReread {
+		return func() {}
+	}
+	s.rereads <- struct{}{}
+	return func() { <-s.rereads }
 }

@@ -354,6 +354,7 @@ func (s *server) consumerWarnings(
 		warn("$.claimValue", "has no effect: only products with consumerClaim identify consumers by token")
 	}
 
+	defer s.beginReread(&entry.Draft)()
 	stored, err := entry.Draft.JSON()
 	if entry.Draft.Offer != nil || err != nil {
 		return warnings

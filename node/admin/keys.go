@@ -243,6 +243,7 @@ func (s *server) keyLifetime(r *request, key string) (config.KeyLifetime, error)
 	if err != nil {
 		return config.KeyLifetime{}, noSuchAPI(key, err)
 	}
+	defer s.beginReread(effectiveRevision(&e))()
 	return keyLifetime(&e)
 }
 

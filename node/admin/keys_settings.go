@@ -71,6 +71,7 @@ func (s *server) checkKeySettings(
 	if err != nil {
 		return nil, noSuchAPI(c.Owner, err)
 	}
+	defer s.beginReread(effectiveRevision(&e))()
 	stored, err := effectiveRevision(&e).JSON()
 	if err != nil {
 		return nil, err

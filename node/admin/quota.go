@@ -106,6 +106,7 @@ func (s *server) isNative(r *request, key string) bool {
 	if err != nil {
 		return false
 	}
+	defer s.beginReread(&e.Deployed)()
 	stored, err := e.Deployed.JSON()
 	return err == nil && formats.IsNative(stored)
 }
