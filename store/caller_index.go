@@ -148,6 +148,10 @@ func (s *Store) findCallers(k keying, digests ...quota.Digest) map[quota.Digest]
 
 // index returns a limit's up-to-date index, or nil if there is no room for it.
 func (n *callerNames) index(k *keying, all *catalog.State, sellers []string) *callerIndex {
+	maps.DeleteFunc(n.indexes, func(_ keying, x *callerIndex) bool { // frees the consumers of a deleted product, for example
+		_, canUpdate := all.ChangedSince(x.version)
+		return !canUpdate
+	})
 	if x := n.indexes[*k]; x != nil && x.update(k, all, sellers) {
 		x.used = time.Now()
 		return x

@@ -294,6 +294,12 @@ func (im *importAttempt) compare(doc *reader.Document, into *api.Saved) error {
 		return err
 	}
 
+	needed := memory.ToParse(string(doc.JSON))
+	if err := im.r.reserve(needed); err != nil {
+		return err
+	}
+	defer im.r.memory.Release(needed)
+
 	entry := im.entry
 	entry.Key = doc.API.Key
 	entry.Draft.Document = doc.JSON

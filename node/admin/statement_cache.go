@@ -94,7 +94,7 @@ func (c *statementCache) get(key statementKey) *statement {
 	return nil
 }
 
-// put keeps a statement in place of any other with its key.
+// put keeps a statement, replacing any other with its key.
 func (c *statementCache) put(latest *statement) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -176,6 +176,7 @@ func (im *StagedImport) Commit(s *State, encoded []byte, now int64) bool {
 		for i := row.oldKeys(); i < len(row.updated.Keys); i++ {
 			row.updated.Keys[i].Created = now
 		}
+		s.journal.add(row.old, row.updated)
 		if row.old != nil { // imported consumers start without budgets and claims
 			s.reschedule(row.old, row.updated)
 			s.callers.replaceClaim(row.old, row.updated)
@@ -184,7 +185,6 @@ func (im *StagedImport) Commit(s *State, encoded []byte, now int64) bool {
 
 	s.byID = im.byID
 	s.callers.overlayKeys(im.keys)
-	s.journal = journal{count: s.journal.count + uint64(im.total)} // which makes derived data start over
 	return true
 }
 

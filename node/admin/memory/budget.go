@@ -1,5 +1,5 @@
 // Package memory keeps admin requests from exhausting a node's memory. A limit on a body's size is not enough, because
-// decoding can take hundreds of times as much, and many requests can run at once. So a request reserves an estimate
+// decoding can take hundreds of times as much, and many requests can run at once. A request therefore reserves an estimate
 // before each expensive step, and either waits for its turn or is rejected if the node could never afford it.
 package memory
 

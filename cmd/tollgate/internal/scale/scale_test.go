@@ -72,7 +72,11 @@ func BenchmarkMillion(b *testing.B) {
 	for range 3 {
 		n.measureCall("Quotas tab", "GET "+shop+"/quota?top=20&holders=true")
 	}
-	n.measureCall("overview", "GET /v1/overview")
+	n.measure("overview", func() {
+		if text := n.call("GET /v1/overview", ""); !strings.Contains(text, `"caller":`) {
+			b.Errorf("the overview names no customer: %s", text)
+		}
+	})
 	n.measureCall("summary", "GET "+shop+"/summary")
 	n.measureCall("one customer's usage", "GET /v1/usage?domain=shop&running=true&by=day&caller="+consumerID(7))
 	n.measureCall("empty refund", "POST "+shop+"/balances/refund")
