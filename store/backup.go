@@ -14,7 +14,6 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/usage"
 	"github.com/tollgate/tollgate/store/wire"
@@ -32,8 +31,8 @@ const (
 	backupMagic = "tollgate backup\n"
 	// backupFormat is the version of the file format.
 	backupFormat = 1
-	// MaxBackupBytes limits the size of a backup, both compressed and uncompressed.
-	MaxBackupBytes = 2 << 30
+	// MaxStateBytes limits the size of a backup's state, both compressed and uncompressed. Usage records don't count.
+	MaxStateBytes = 2 << 30
 	// maxBackupInfo limits the size of the JSON header.
 	maxBackupInfo = 64 << 10
 )
@@ -55,6 +54,9 @@ type BackupInfo struct {
 	APIs int `json:"domains"`
 }
 
+var errStateTooLarge = errclass.Conflict.New(
+	"the cluster's APIs, consumers and counters exceed 2 GiB, so a backup could not be restored: delete unused ones first")
+
 // Backup writes a backup of the current state without blocking updates.
 func (s *Store) Backup(w io.Writer, version string, now time.Time) (BackupInfo, error) {
 	snapshot, err := s.machine.snapshot()
@@ -64,6 +66,10 @@ func (s *Store) Backup(w io.Writer, version string, now time.Time) (BackupInfo, 
 
 	digest := sha256.New()
 	size, _ := snapshot.WriteTo(digest) // writing to a hash never fails
+	if size > MaxStateBytes {
+		return BackupInfo{}, errStateTooLarge
+	}
+
 	info := BackupInfo{
 		Format:    backupFormat,
 		Version:   version,
@@ -105,82 +111,16 @@ func (s *Store) Backup(w io.Writer, version string, now time.Time) (BackupInfo, 
 	return info, err
 }
 
-// ErrDamaged means that a backup is corrupt or truncated. Nothing from it has been restored.
-var ErrDamaged = errclass.Conflict.New("the backup is damaged or truncated, so nothing was restored")
-
-// Restorable is a backup that has been read and verified.
-type Restorable struct {
-	Info BackupInfo
-	// packed is the compressed state.
-	packed  []byte
-	usage   []clusterUsage
-	catalog *catalog.State
-	secrets Secrets
-}
-
-// ReadBackup verifies an entire backup. The result keeps a reference to the input bytes.
-func ReadBackup(raw []byte) (*Restorable, error) {
-	rest, ok := bytes.CutPrefix(raw, []byte(backupMagic))
-	if !ok {
-		return nil, errors.New("not a Tollgate backup")
-	}
-	line, rest, ok := bytes.Cut(rest, []byte("\n"))
-	if !ok || len(line) > maxBackupInfo {
-		return nil, ErrDamaged
-	}
-
-	r := &Restorable{}
-	err := json.Unmarshal(line, &r.Info)
-	if err != nil {
-		return nil, ErrDamaged
-	}
-	if r.Info.Format != backupFormat {
-		return nil, fmt.Errorf("the backup has format %d, written by Tollgate %s, but this release reads format %d",
-			r.Info.Format, r.Info.Version, backupFormat)
-	}
-	if !KnownLevels().Has(r.Info.Level) {
-		return nil, fmt.Errorf("the backup was written by Tollgate %s at feature level %d, but this release supports %v; restore it with that release",
-			r.Info.Version, r.Info.Level, KnownLevels())
-	}
-
-	if len(rest) < sha256.Size {
-		return nil, ErrDamaged
-	}
-	end := len(raw) - sha256.Size
-	if sum := sha256.Sum256(raw[:end]); !bytes.Equal(sum[:], raw[end:]) {
-		return nil, ErrDamaged
-	}
-
-	if r.usage, r.packed, err = splitUsage(rest[:len(rest)-sha256.Size]); err != nil {
-		return nil, ErrDamaged
-	}
-	state, err := unpackState(r.packed)
-	if err != nil || int64(len(state)) != r.Info.Size {
-		return nil, ErrDamaged
-	}
-	if sum := sha256.Sum256(state); hex.EncodeToString(sum[:]) != r.Info.Digest {
-		return nil, ErrDamaged
-	}
-
-	decoded, err := decodeState(state)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
-	}
-	r.catalog = decoded.catalog
-	r.secrets = decoded.secrets
-	return r, nil
-}
-
 // unpackState decompresses a backup's state.
 func unpackState(packed []byte) ([]byte, error) {
-	z, err := zstd.NewReader(bytes.NewReader(packed), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(MaxBackupBytes))
+	z, err := zstd.NewReader(bytes.NewReader(packed), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(MaxStateBytes))
 	if err != nil {
 		return nil, err
 	}
 	defer z.Close()
 
-	state, err := io.ReadAll(io.LimitReader(z, MaxBackupBytes+1))
-	if err == nil && len(state) > MaxBackupBytes {
+	state, err := io.ReadAll(io.LimitReader(z, MaxStateBytes+1))
+	if err == nil && len(state) > MaxStateBytes {
 		err = errors.New("the state is too large")
 	}
 	return state, err
@@ -304,7 +244,7 @@ func decodeRestoring(b []byte) (*restoring, error) {
 	r := wire.NewReader(b)
 	got := &restoring{
 		id:    r.String("restore", 0, maxAddressBytes),
-		total: r.Uint("total", 1, MaxBackupBytes),
+		total: r.Uint("total", 1, MaxStateBytes),
 		at:    int64(r.Uint("at", 0, math.MaxInt64)),
 	}
 	got.bytes = bytes.Clone(r.Bytes("bytes", 0, int(got.total)))
@@ -321,15 +261,10 @@ func decodeRestoring(b []byte) (*restoring, error) {
 // Concatenating one cluster's frames yields the output of usage.Files.Export. A restore imports the records
 // directly rather than through the log.
 const (
-	usageMagic      = 0x184D2A57
-	usageFrameBytes = 1 << 20
+	usageMagic       = 0x184D2A57
+	usageHeaderBytes = 8
+	usageFrameBytes  = 1 << 20
 )
-
-// clusterUsage holds one cluster's usage records in a backup.
-type clusterUsage struct {
-	cluster string
-	parts   []io.Reader
-}
 
 // usageFrames is a writer that wraps its output in skippable zstd frames.
 type usageFrames struct {
@@ -381,48 +316,4 @@ func (s *Store) backupUsage(w io.Writer, clusterID string, applied uint64) error
 		}
 	}
 	return err
-}
-
-// splitUsage separates the usage records from the compressed state that follows them.
-func splitUsage(b []byte) (list []clusterUsage, state []byte, err error) {
-	for len(b) >= 8 && binary.LittleEndian.Uint32(b) == usageMagic {
-		size := uint64(binary.LittleEndian.Uint32(b[4:]))
-		b = b[8:]
-		if size > uint64(len(b)) {
-			return nil, nil, ErrDamaged
-		}
-
-		r := wire.NewReader(b[:size])
-		cluster := r.String("cluster", 0, maxAddressBytes)
-		part := r.Rest()
-		if r.Err() != nil {
-			return nil, nil, ErrDamaged
-		}
-
-		if n := len(list); n == 0 || list[n-1].cluster != cluster {
-			list = append(list, clusterUsage{cluster: cluster})
-		}
-		last := &list[len(list)-1]
-		last.parts = append(last.parts, bytes.NewReader(part))
-		b = b[size:]
-	}
-	return list, b, nil
-}
-
-// RestoreUsage imports a backup's usage records into this node, and the other nodes then copy them from here.
-// Existing records are skipped. It can be called only once per Restorable.
-func (s *Store) RestoreUsage(b *Restorable) error {
-	for _, records := range b.usage {
-		all := io.MultiReader(records.parts...)
-		var err error
-		if records.cluster == s.ClusterID() {
-			_, err = s.machine.usage.Import(all)
-		} else {
-			err = s.machine.usage.ImportArchive(records.cluster, all)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -89,7 +89,7 @@ func (d *decoded) payload() {
 		d.By = catalog.ReadOrigin(d.r)
 		d.decodeCaller()
 	case KindRestorePiece:
-		d.Restore = RestorePiece{ID: text("restore"), Total: d.r.Uint("total", 1, MaxBackupBytes)}
+		d.Restore = RestorePiece{ID: text("restore"), Total: d.r.Uint("total", 1, MaxStateBytes)}
 		d.Restore.Offset = d.r.Uint("offset", 0, d.Restore.Total)
 		d.Restore.Bytes = bytes.Clone(d.r.Bytes("piece", 1, int(min(d.Restore.Total-d.Restore.Offset, MaxCommandBytes))))
 	case KindRestore:

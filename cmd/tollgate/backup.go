@@ -150,10 +150,11 @@ func (a *app) restoreCommand() *cobra.Command {
 			if keyFile != "" && withoutSecrets {
 				return cli.Usagef("--backup-key-file cannot be combined with --without-secrets")
 			}
-			raw, err := os.ReadFile(args[0])
+			file, size, err := openBackup(args[0])
 			if err != nil {
 				return err
 			}
+			defer file.Close()
 
 			query := url.Values{}
 			if confirm {
@@ -170,16 +171,17 @@ func (a *app) restoreCommand() *cobra.Command {
 				}
 			}
 			if !cmd.Flags().Changed("timeout") { // allow for a slow upload
-				f.timeout = time.Hour
+				f.timeout = restoreTimeout(size)
 			}
 
 			rq := api.Request{
-				Method:    http.MethodPost,
-				Path:      api.RestorePath,
-				Query:     query,
-				Body:      raw,
-				Type:      "application/octet-stream",
-				BackupKey: key,
+				Method:     http.MethodPost,
+				Path:       api.RestorePath,
+				Query:      query,
+				Stream:     file,
+				StreamSize: size,
+				Type:       "application/octet-stream",
+				BackupKey:  key,
 			}
 			return a.call(cmd, &f, rq, a.showRestored)
 		},
@@ -192,6 +194,28 @@ func (a *app) restoreCommand() *cobra.Command {
 		"skip the values of the backup's secrets but keep their --apis; "+
 			"an API that lacks one responds with HTTP 503 until you store it")
 	return cmd
+}
+
+// openBackup opens a backup and returns its size, which is 0 for a pipe.
+func openBackup(name string) (file *os.File, size int64, err error) {
+	info, err := os.Stat(name)
+	if err == nil && info.IsDir() {
+		return nil, 0, fmt.Errorf("%s is a directory", name)
+	}
+	if err == nil && info.Mode().IsRegular() {
+		size = info.Size()
+	}
+
+	file, err = os.Open(name)
+	return file, size, err
+}
+
+// restoreTimeout allows an hour per GiB, or a day if the size is unknown.
+func restoreTimeout(size int64) time.Duration {
+	if size == 0 {
+		return 24 * time.Hour
+	}
+	return time.Duration(1+size>>30) * time.Hour
 }
 
 // showRestored prints the result of a restore, including the API keys and suspensions that it has changed.

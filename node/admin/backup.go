@@ -14,6 +14,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/usage"
 )
 
 // Backups is the part of Control that backs up and restores the cluster.
@@ -21,6 +22,8 @@ type Backups interface {
 	// Backup writes the cluster's state, including every acknowledged write. It calls begin before writing the
 	// first byte.
 	Backup(ctx context.Context, w io.Writer, begin func()) error
+	// NewUsageSpool returns temporary disk space for a backup's usage records.
+	NewUsageSpool() *usage.Spool
 	// KeyChanges returns the API keys that a restore would affect, and how many it would reinstate and revoke.
 	KeyChanges(ctx context.Context, b *store.Restorable) (list []store.KeyChange, restored, ended int, err error)
 	// SuspensionChanges returns the suspensions that a restore would lift or impose. It reads the local replica, which
@@ -34,8 +37,13 @@ type Backups interface {
 // backupWriteTimeout is the timeout for each write of a backup stream.
 const backupWriteTimeout = 30 * time.Second
 
-// restoreTimeout is the timeout for a restore, not counting the extra time allowed for the request body.
-const restoreTimeout = time.Minute
+const (
+	// restoreTimeout limits a whole restore. It is long, because an upload need not announce its size.
+	restoreTimeout = 24 * time.Hour
+	// restoreStepTimeout limits a pause in the upload, and the steps before and after it. A large backup gets extra time
+	// for the latter.
+	restoreStepTimeout = time.Minute
+)
 
 // mountBackup registers the backup route. The response is streamed and has no overall deadline.
 func (s *server) mountBackup() {
@@ -50,21 +58,20 @@ func (s *server) mountBackup() {
 		}
 
 		control := http.NewResponseController(w)
-		begun := false
 		begin := func() {
-			begun = true
 			w.Header().Set("Content-Type", "application/octet-stream")
 			w.Header().Set("Content-Disposition", `attachment; filename="tollgate.backup"`)
-			w.WriteHeader(http.StatusOK)
 		}
 		if r.Method == http.MethodHead { // don't take a backup just for HEAD
 			begin()
 			return
 		}
 
-		err := s.Control.Backup(r.Context(), &backupWriter{server: s, r: r, w: w, control: control}, begin)
+		out := &backupWriter{server: s, r: r, w: w, control: control}
+		err := s.Control.Backup(r.Context(), out, begin)
 		switch {
-		case err != nil && !begun:
+		case err != nil && !out.begun:
+			w.Header().Del("Content-Disposition")
 			s.reject(w, r, err)
 		case err != nil:
 			// The stream ends before its checksum, so it cannot be mistaken for a complete backup.
@@ -80,6 +87,7 @@ type backupWriter struct {
 	r       *http.Request
 	w       io.Writer
 	control *http.ResponseController
+	begun   bool
 }
 
 func (w *backupWriter) Write(b []byte) (int, error) {
@@ -87,6 +95,7 @@ func (w *backupWriter) Write(b []byte) (int, error) {
 		return 0, err
 	}
 	_ = w.control.SetWriteDeadline(time.Now().Add(backupWriteTimeout))
+	w.begun = true
 	return w.w.Write(b)
 }
 
@@ -95,19 +104,35 @@ func (s *server) restore(r *request) (any, error) {
 	if err := checkBackupType(r.Header); err != nil {
 		return nil, err
 	}
-	existing, err := s.Control.APIs(r.Context())
+	ctx, cancel := context.WithTimeout(r.Context(), restoreStepTimeout)
+	defer cancel()
+	existing, err := s.Control.APIs(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	control := http.NewResponseController(r.w)
-	if control.SetReadDeadline(r.deadline) == nil {
-		defer func() { _ = control.SetReadDeadline(time.Time{}) }()
+	var spool *usage.Spool
+	if len(existing) == 0 || r.query.is("confirm") { // a preview doesn't need the usage records
+		spool = s.Control.NewUsageSpool()
+		defer spool.Close()
 	}
-	backup, err := r.readBackup()
+	backup, size, err := r.readBackup(spool)
 	if err != nil {
 		return nil, err
 	}
+
+	ctx, cancel = context.WithTimeout(r.Context(), restoreStepTimeout+time.Duration(size/minBytesPerSecond)*time.Second)
+	defer cancel()
+	r.Request = r.WithContext(ctx)
+	response, err := s.restoreVerified(r, backup, len(existing))
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		err = blameTimeout(err)
+	}
+	return response, err
+}
+
+// restoreVerified restores a backup, or previews that, in a cluster that has the given number of APIs.
+func (s *server) restoreVerified(r *request, backup *store.Restorable, apis int) (_ any, err error) {
 	if err := s.prepareSecrets(r, backup); err != nil {
 		return nil, err
 	}
@@ -116,13 +141,13 @@ func (s *server) restore(r *request) (any, error) {
 	var restored, ended int
 	var suspensions store.SuspensionChanges
 	hadBalances := s.Control.HasBalances()
-	if len(existing) > 0 {
+	if apis > 0 {
 		if keys, restored, ended, err = s.Control.KeyChanges(r.Context(), backup); err != nil {
 			return nil, err
 		}
 		suspensions = s.Control.SuspensionChanges(backup)
 		if !r.query.is("confirm") {
-			return nil, unconfirmedRestore(len(existing), keys, restored, ended, suspensions, hadBalances)
+			return nil, unconfirmedRestore(apis, keys, restored, ended, suspensions, hadBalances)
 		}
 	}
 
@@ -190,24 +215,6 @@ func checkBackupType(h http.Header) error {
 			printable(contentType))
 	}
 	return nil
-}
-
-// readBackup reads and decodes the backup in the request body.
-func (r *request) readBackup() (*store.Restorable, error) {
-	raw, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, store.MaxBackupBytes))
-	var tooLarge *http.MaxBytesError
-	switch {
-	case errors.As(err, &tooLarge):
-		return nil, rejection(http.StatusRequestEntityTooLarge, "the backup is larger than %d bytes", store.MaxBackupBytes)
-	case err != nil:
-		return nil, rejection(http.StatusBadRequest, "the backup upload is incomplete: %v", err)
-	}
-
-	backup, err := store.ReadBackup(raw)
-	if err != nil {
-		return nil, rejection(http.StatusUnprocessableEntity, "%v", err)
-	}
-	return backup, nil
 }
 
 // unconfirmedRestore rejects an unconfirmed restore over existing APIs, listing the API keys and suspensions that

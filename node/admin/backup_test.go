@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/usage"
 )
 
 // backupFile is a backup of a cluster with one API.
@@ -16,6 +17,9 @@ var backupFile = func() string {
 	}
 	return string(raw)
 }()
+
+// NewUsageSpool returns a spool that is never written to, because backupFile has no usage records.
+func (f *fakeControl) NewUsageSpool() *usage.Spool { return new(usage.Spool) }
 
 // TestRestore checks that an invalid or truncated backup changes nothing, and that overwriting APIs requires
 // confirmation.

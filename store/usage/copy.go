@@ -289,7 +289,7 @@ func copyArchive(name string, r io.Reader, a *Archive) (latest int64, err error)
 		return 0, err
 	}
 
-	w := bufio.NewWriterSize(out, 1<<16)
+	w := bufio.NewWriterSize(&syncingWriter{file: out}, 1<<16)
 	enc := newEncoder()
 	buf := []byte(magic)
 	var b Batch

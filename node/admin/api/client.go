@@ -53,6 +53,10 @@ type Request struct {
 	BackupKey string
 	// CreateOnly sends If-None-Match: *, so that the request fails with HTTP 412 if the API or consumer exists.
 	CreateOnly bool
+	// Stream replaces Body for an upload that is too large for memory, and requires Type. It is not closed. StreamSize is
+	// its length in bytes, or 0 if that is unknown.
+	Stream     io.Reader
+	StreamSize int64
 }
 
 // TypeYAML is the YAML media type (RFC 9512).
@@ -125,7 +129,7 @@ type response struct {
 
 // setHeaders sets the headers for the request's options.
 func (rq Request) setHeaders(req *http.Request) {
-	if rq.Body != nil {
+	if rq.Body != nil || rq.Stream != nil {
 		req.Header.Set("Content-Type", rq.contentType())
 	}
 	if rq.Files != nil {
@@ -165,6 +169,11 @@ func (c *Client) roundTrip(ctx context.Context, rq Request) (*response, error) {
 	req, err := http.NewRequestWithContext(ctx, rq.Method, target, bytes.NewReader(rq.Body))
 	if err != nil {
 		return nil, err
+	}
+	if rq.Stream != nil {
+		req.Body = io.NopCloser(rq.Stream)
+		req.GetBody = nil
+		req.ContentLength = rq.StreamSize
 	}
 	rq.setHeaders(req)
 	c.authorize(req)
