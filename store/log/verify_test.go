@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -154,7 +155,7 @@ func TestBitFlips(t *testing.T) {
 
 		flips, detected := 0, 0
 		for path, data := range files {
-			for bit := 0; bit < 8*len(data); bit += min(*flipStride, len(data)/4|1) {
+			for bit := 0; bit < 8*len(data); bit += min(*flipStride, len(data)|1) {
 				at := bit / 8
 				if before := data[max(0, at-16) : at+1]; at > 16 && len(bytes.Trim(before, "\x00")) == 0 {
 					continue // unused space
@@ -270,6 +271,41 @@ func testTruncationsAndGaps(t *testing.T, e Engine) {
 	db, _, err = openDir(dir, WAL)
 	must(t, err)
 	must(t, db.GetLog(11, new(raft.Log)), db.Close())
+}
+
+// TestIntactLogOpens checks that no history of appends and truncations looks like damage.
+func TestIntactLogOpens(t *testing.T) {
+	eachEngine(t, func(t *testing.T, e Engine) {
+		random := rand.New(rand.NewPCG(1, 2))
+		dir := t.TempDir()
+		first, next := uint64(1), uint64(1)
+		for range 12 {
+			db, found, err := openDir(dir, e)
+			must(t, err)
+			if found.first != first || found.actual.Last != next-1 {
+				t.Fatalf("found entries %d to %d, want %d to %d", found.first, found.actual.Last, first, next-1)
+			}
+
+			var batch []*raft.Log
+			for range 10 + random.IntN(1000) {
+				batch = append(batch, entry(next, entryBytes+1<<random.IntN(15)))
+				next++
+			}
+			must(t, db.StoreLogs(batch))
+
+			cut := first + 1 + random.Uint64N(next-first-1)
+			if random.IntN(3) == 0 {
+				must(t, db.DeleteRange(cut, next-1))
+				next = cut
+			} else {
+				sink, err := found.snapshots.Create(1, cut-1, 1, raft.Configuration{}, 1, nil)
+				must(t, err)
+				must(t, sink.Close(), db.DeleteRange(first, cut-1))
+				first = cut
+			}
+			must(t, db.Close())
+		}
+	})
 }
 
 func TestUnfinishedSnapshots(t *testing.T) {

@@ -333,8 +333,12 @@ func (f *Files) readArchive(a *Archive, since time.Time, onlyFormer bool, visit 
 		return err
 	}
 
-	return read(in, location{}, Span{0, math.MaxUint64}, onlyFormer, func(b *Batch) error {
+	err = read(in, location{}, Span{0, math.MaxUint64}, onlyFormer, func(b *Batch) error {
 		b.cluster = a.Cluster
 		return visit(b)
 	})
+	if errors.Is(err, errDamaged) {
+		return fmt.Errorf("usage records in %s: %w", in.Name(), err)
+	}
+	return err
 }
