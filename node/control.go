@@ -13,6 +13,7 @@ import (
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/usage"
 )
 
 // control implements admin.Control, the admin API's only access to the node.
@@ -76,6 +77,9 @@ func (c control) Backup(ctx context.Context, w io.Writer, begin func()) error {
 	_, err := c.n.store.Backup(w, c.n.cfg.Version, c.n.cfg.Clock())
 	return err
 }
+
+// NewUsageSpool implements admin.Backups.
+func (c control) NewUsageSpool() *usage.Spool { return c.n.store.Usage().NewSpool() }
 
 // Restore implements admin.Backups.
 func (c control) Restore(ctx context.Context, b *store.Restorable) (uint64, []string, error) {

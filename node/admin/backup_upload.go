@@ -49,6 +49,3 @@ func (u *backupUpload) Read(p []byte) (int, error) {
 	}
 	return n, err
 }
-
-// NewUsageSpool needs no filter, because only unscoped tokens may restore.
-func (c scopedControl) NewUsageSpool() *usage.Spool { return c.node.NewUsageSpool() }

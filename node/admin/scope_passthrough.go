@@ -55,6 +55,8 @@ func (c scopedControl) AdoptSecrets(b *store.Restorable, backupKey string) error
 	return c.node.AdoptSecrets(b, backupKey)
 }
 
+func (c scopedControl) NewUsageSpool() *usage.Spool { return c.node.NewUsageSpool() }
+
 func (c scopedControl) Backup(ctx context.Context, w io.Writer, begin func()) error {
 	return c.node.Backup(ctx, w, begin)
 }
