@@ -246,6 +246,12 @@ func (r *backupReader) decode() error {
 	return nil
 }
 
+// Catalog returns the backup's APIs, products and consumers, which are read-only.
+func (r *Restorable) Catalog() *catalog.State { return r.catalog }
+
+// Overrides returns the individual limits that an API or product has in the backup.
+func (r *Restorable) Overrides(owner string) []quota.Override { return r.overrides[owner] }
+
 // RestoreUsage imports a backup's usage records into this node, and the other nodes then copy them from here.
 // Existing records are skipped. It can be called only once per Restorable, which must have a spool.
 func (s *Store) RestoreUsage(b *Restorable) error {

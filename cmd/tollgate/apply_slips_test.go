@@ -4,10 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/e2e"
@@ -177,4 +179,30 @@ func TestSimultaneousApplies(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestSlipsInRestores(t *testing.T) {
+	s := newShopWithPlans(t)
+	s.do("consumers put maps gone", 0)
+	s.do("quota set maps --by consumer --caller acme unlimited/month", 0)
+	file := filepath.Join(t.TempDir(), "backup")
+	s.do("backup -o "+file, 0)
+	s.do("restore --confirm "+file, 0, "!warning")
+
+	s.do("apply"+s.edited("99/", "200/", ", scopes: [export]", "", "70/day", "70/week", "[geo, tiles]", "geo"), 0)
+	s.do("consumers put maps kim --plan pro", 0)
+	s.do("consumers put maps new", 0)
+	s.do("consumers delete maps gone", 0)
+	s.do("quota unset maps --by consumer --caller acme", 0)
+	s.do("quota set maps --by consumer --caller kim 30/month", 0)
+	prefix := s.do("keys add maps kim", 0)[:11]
+	s.do("quota set maps --by key --caller "+prefix+" 3/week", 0)
+	wanted := []string{
+		prefix + "… of kim (3/week)",
+		"back to 99/month", `from "pro" back to "basic"`, "deletes 1 consumer", "brings back 1 consumer",
+		"access to GET /export", `access to the API "tiles"`, `brings back the limit "70 per`,
+		"consumer acme (unlimited/month)", "consumer kim (30/month)",
+	}
+	s.do("restore "+file, cli.Failed, wanted...)
+	s.do("restore --confirm "+file, 0, wanted...)
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/review"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/usage"
@@ -140,14 +142,23 @@ func (s *server) restoreVerified(r *request, backup *store.Restorable, apis int)
 	var keys []store.KeyChange
 	var restored, ended int
 	var suspensions store.SuspensionChanges
+	var effects review.Findings
 	hadBalances := s.Control.HasBalances()
 	if apis > 0 {
 		if keys, restored, ended, err = s.Control.KeyChanges(r.Context(), backup); err != nil {
 			return nil, err
 		}
 		suspensions = s.Control.SuspensionChanges(backup)
+		if effects, err = s.restoreWarnings(r, backup); err != nil {
+			return nil, err
+		}
+
 		if !r.query.is("confirm") {
-			return nil, unconfirmedRestore(apis, keys, restored, ended, suspensions, hadBalances)
+			preview := unconfirmedRestore(apis, keys, restored, ended, suspensions, hadBalances)
+			for _, effect := range effects {
+				preview.Details = append(preview.Details, problemf(effect.Subject, "warning: %s", effect.Message))
+			}
+			return nil, preview
 		}
 	}
 
@@ -168,6 +179,9 @@ func (s *server) restoreVerified(r *request, backup *store.Restorable, apis int)
 			"the restore lifted suspensions that the backup doesn't have (consumers: %d); "+
 				"to suspend a consumer again, run tollgate consumers put with --suspended",
 			suspensions.Lifted))
+	}
+	for _, effect := range effects {
+		warnings = append(warnings, effect.Message)
 	}
 
 	changed := make([]api.RestoredKey, len(keys))
@@ -221,7 +235,7 @@ func checkBackupType(h http.Header) error {
 // it would affect.
 func unconfirmedRestore(
 	apis int, keys []store.KeyChange, restored, ended int, suspensions store.SuspensionChanges, hasBalances bool,
-) error {
+) *apierror.Error {
 	existing := fmt.Sprintf("%d APIs, which a restore would replace along with their quotas and consumers", apis)
 	if apis == 1 {
 		existing = "an API, which a restore would replace along with its quotas and consumers"

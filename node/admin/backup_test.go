@@ -33,10 +33,11 @@ func TestRestore(t *testing.T) {
 	run(t, []call{
 		{name: "confirmed", do: "POST /v1/restore?confirm=true", header: octets, body: backupFile, status: 200, asked: "domains; keys of c1; restore c1",
 			want: `{"index":77,"domains":1,"pending":[],"createdAt":"2023-11-14T22:13:20.000Z","clusterId":"c1","backupIndex":6,"digest":"` + whole.Info.Digest +
-				`","keysRestored":1,"keysEnded":1,"keys":[{"domain":"shop","consumer":"kim","prefix":"tg_abcd","valid":true},{"domain":"shop","consumer":"lee","prefix":"tg_efgh","valid":false}]}`},
+				`","keysRestored":1,"keysEnded":1,"keys":[{"domain":"shop","consumer":"kim","prefix":"tg_abcd","valid":true},{"domain":"shop","consumer":"lee","prefix":"tg_efgh","valid":false}],"warnings":["the restore brings back 1 consumer that \"shop\" no longer has (affected: kim)"]}`},
 		{name: "not confirmed", do: "POST /v1/restore", header: octets, body: backupFile, status: 409, asked: "domains; keys of c1",
 			want: failed(40900, "the cluster has 2 APIs, which a restore would replace along with their quotas and consumers: pass --confirm (confirm=true) to proceed."+
-				" API keys that become valid again: 1; API keys that are revoked: 1", "shop/kim", "the key tg_abcd… becomes valid again", "shop/lee", "the key tg_efgh… is revoked")},
+				" API keys that become valid again: 1; API keys that are revoked: 1", "shop/kim", "the key tg_abcd… becomes valid again", "shop/lee", "the key tg_efgh… is revoked",
+				"shop", "warning: the restore brings back 1 consumer that \"shop\" no longer has (affected: kim)")},
 		{name: "cut off", do: "POST /v1/restore?confirm=true", header: octets, body: damaged, status: 422, asked: "domains",
 			want: failed(42200, "the backup is damaged or truncated, so nothing was restored")},
 		{name: "something else", do: "POST /v1/restore?confirm=true", header: octets, body: "{}", status: 422, asked: "domains",

@@ -1,9 +1,13 @@
 package admin
 
 import (
+	"bytes"
+
 	"github.com/tollgate/tollgate/node/admin/review"
+	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/currency"
 )
 
 // This file gives package review the consumers before and after each kind of change.
@@ -106,6 +110,29 @@ func (s *server) moveWarnings(r *request, key, product string) ([]config.Problem
 		return true
 	})
 	return c.Findings().At("$.to"), nil
+}
+
+// restoreWarnings returns the warnings about a restore that has not been applied yet.
+func (s *server) restoreWarnings(r *request, backup *store.Restorable) (review.Findings, error) {
+	current, err := s.Control.Catalog(r.Context())
+	if err != nil {
+		return nil, err
+	}
+
+	c := s.comparison(r, review.Restore)
+	var restored []*config.API
+	for _, e := range backup.Catalog().Deployed() {
+		live, _ := current.Entry(e.Key)
+		if api := c.Before.API(e.Key); api != nil && bytes.Equal(live.Deployed.Document, e.Deployed.Document) {
+			restored = append(restored, api)
+		} else if doc := s.reread(e.Deployed); doc != nil {
+			restored = append(restored, doc.API)
+		}
+	}
+
+	c.After = new(currency.Index).With(restored, nil)
+	c.AddRestore(current, backup.Catalog(), backup.Overrides)
+	return c.Findings(), nil
 }
 
 // keptField is a field that null leaves unchanged, although the client may have meant to clear it.
