@@ -19,7 +19,7 @@ import (
 )
 
 // A WAL segment consists of a header and frames, which are padded to multiples of 8 bytes. Each write is a batch of
-// frames that ends in a commit frame, which has the batch's checksum in place of a length. An index frame seals the
+// frames that ends in a commit frame, which has the batch's checksum instead of a length. An index frame seals the
 // segment.
 //
 //	frame  type:1 reserved:3 length:4 payload
