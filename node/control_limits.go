@@ -43,7 +43,6 @@ func (c control) Top(ctx context.Context, key string, n int, nearest bool) ([]qu
 	}
 
 	top := c.n.store.TopCallers(key, now, n, order)
-	top = slices.DeleteFunc(top, func(r quota.CallerReading) bool { return r.Prepaid })
 	c.n.store.NameCallers(key, top)
 	return top, nil
 }

@@ -11,7 +11,7 @@ func MostUsed(r *Reading) float64 { return float64(r.Used) }
 func Nearest(r *Reading) float64  { return float64(r.Used) / float64(max(r.WindowMax, 1)) }
 
 // Top returns the n highest-ranking callers under each of an API's per-caller limits, in descending order. It
-// scans every caller, but ranks only those with an open window.
+// scans every caller, but ranks only those with an open window. It skips the meter that records what balances pay.
 func (s *Snapshot) Top(owner string, now int64, n int, order func(*Reading) float64) (list []CallerReading) {
 	deployed, _ := s.owners.Get(owner)
 	if deployed == nil {
@@ -19,7 +19,7 @@ func (s *Snapshot) Top(owner string, now int64, n int, order func(*Reading) floa
 	}
 
 	for _, r := range deployed.rules {
-		if r.callers != nil && !r.isUndeployed() {
+		if r.callers != nil && !r.isUndeployed() && !r.limit.Prepaid {
 			list = append(list, r.top(now, n, order)...)
 		}
 	}

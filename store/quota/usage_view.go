@@ -9,7 +9,10 @@ import (
 
 // Provisional returns what an API or product has served in the windows that have no Record yet, whether they are still
 // running or waiting to be recorded. Reserved units are left out until they are settled, and Lost is always 0.
-func (s *Snapshot) Provisional(owner string) iter.Seq[Record] {
+func (s *Snapshot) Provisional(owner string) iter.Seq[Record] { return s.ProvisionalOf(owner, "") }
+
+// ProvisionalOf is like Provisional, but may leave out other callers than the given one, unless that is empty.
+func (s *Snapshot) ProvisionalOf(owner, caller string) iter.Seq[Record] {
 	rules := map[uint64]*rule{}
 	if deployed, ok := s.owners.Get(owner); ok {
 		for _, r := range deployed.rules {
@@ -24,7 +27,7 @@ func (s *Snapshot) Provisional(owner string) iter.Seq[Record] {
 
 	return func(yield func(Record) bool) {
 		for _, id := range slices.Sorted(maps.Keys(rules)) {
-			if r := rules[id]; r.limit.IsRecorded() && !s.provisional(r, yield) {
+			if r := rules[id]; r.limit.IsRecorded() && !s.provisional(r, caller, yield) {
 				return
 			}
 		}
@@ -32,7 +35,7 @@ func (s *Snapshot) Provisional(owner string) iter.Seq[Record] {
 }
 
 // provisional implements Provisional for one rule. It returns false once yield has.
-func (s *Snapshot) provisional(r *rule, yield func(Record) bool) bool {
+func (s *Snapshot) provisional(r *rule, only string, yield func(Record) bool) bool {
 	source := r.source()
 	more := true
 	add := func(caller Digest, windowID, ends int64, t tally) bool {
@@ -57,6 +60,11 @@ func (s *Snapshot) provisional(r *rule, yield func(Record) bool) bool {
 	})
 	if r.callers == nil {
 		addCounter(r.total)
+		return more
+	}
+
+	if only != "" && r.limit.By != ByKey { // any of the keys may be the caller's
+		addCounter(r.peek(DigestOf(r.seed, []byte(only))))
 		return more
 	}
 

@@ -14,15 +14,22 @@ type Running struct {
 	At    int64
 	// Records can be read repeatedly.
 	Records iter.Seq[quota.Record]
+	// RecordsOf, if set, returns a part of Records that is enough for a Query.Caller.
+	RecordsOf func(caller string) iter.Seq[quota.Record]
 }
 
 // runningBatchSize is the number of provisional records per batch.
 const runningBatchSize = 1024
 
 // batches visits the records in batches that are marked as provisional.
-func (r *Running) batches(visit func(*Batch) error) error {
+func (r *Running) batches(caller string, visit func(*Batch) error) error {
+	records := r.Records
+	if r.RecordsOf != nil {
+		records = r.RecordsOf(caller)
+	}
+
 	b := &Batch{At: r.At, provisional: true}
-	for record := range r.Records {
+	for record := range records {
 		b.Records = append(b.Records, record)
 		if len(b.Records) < runningBatchSize {
 			continue

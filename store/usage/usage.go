@@ -332,7 +332,7 @@ func (f *Files) each(q Query, visit func(b *Batch, i int) error) error {
 	if err := f.batches(Span{0, q.Running.Index}, q.From, false, choose, nil); err != nil {
 		return err
 	}
-	return q.Running.batches(choose)
+	return q.Running.batches(q.Caller, choose)
 }
 
 // archived visits the batches of all archives.

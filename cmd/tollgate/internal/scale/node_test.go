@@ -109,7 +109,7 @@ func forEach(consumers int, do func(id string)) {
 	wg.Wait()
 }
 
-// measure prints what a step costs the node, and the longest that a prepaid request has to wait meanwhile.
+// measure prints what a step costs the node, and the longest that a customer's request has to wait meanwhile.
 func (n *node) measure(name string, step func()) {
 	var done atomic.Bool
 	var longest time.Duration

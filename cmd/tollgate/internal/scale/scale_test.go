@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/store/usage"
 )
 
-var active = flag.Int("active", 1_000_000, "the number of consumers in BenchmarkMillion that have a balance and send a request")
+var prepaid = flag.Bool("prepaid", false, "also give each consumer in BenchmarkMillion a balance and a daily meter")
 
 const (
 	shop = "/v1/apis/shop"
@@ -43,14 +43,21 @@ func (n *node) topUp(id string) {
 	n.call("POST "+shop+"/consumers/"+id+"/balance", `{"id":"first","amount":1000000}`)
 }
 
-// deploy creates a prepaid product with a monthly limit and a daily meter.
-func (n *node) deploy() {
+const (
+	plainProduct   = `products: {shop: {apis: chat, limits: {max: 100000, per: month, by: consumer}}}`
+	prepaidProduct = `products: {shop: {apis: chat, prepaid: true, limits: [
+  {max: 100000, per: month, by: consumer}, {max: unlimited, per: day, by: consumer}]}}`
+)
+
+// deploy creates a product and the prober.
+func (n *node) deploy(product string) {
 	n.call("POST /v1/apis?deploy=true",
 		`apis: {chat: {backend: "http://127.0.0.1:8100", auth: apiKey, routes: {/x: {respond: {body: ok}}}}}`)
-	n.call("POST /v1/apis?deploy=true", `products: {shop: {apis: chat, prepaid: true, limits: [
-  {max: 100000, per: month, by: consumer}, {max: unlimited, per: day, by: consumer}]}}`)
+	n.call("POST /v1/apis?deploy=true", product)
 	n.call("POST "+shop+"/consumers", `{"consumers":[`+row(prober, "")+"]}")
-	n.topUp(prober)
+	if product == prepaidProduct {
+		n.topUp(prober)
+	}
 	if n.Failed() {
 		n.FailNow()
 	}
@@ -60,14 +67,20 @@ func (n *node) deploy() {
 func BenchmarkMillion(b *testing.B) {
 	const consumers, perImport = 1_000_000, 250_000
 	n := startNode(b, b.TempDir())
-	n.deploy()
+	if *prepaid {
+		n.deploy(prepaidProduct)
+	} else {
+		n.deploy(plainProduct)
+	}
 
 	for from := 0; from < consumers; from += perImport {
 		body := importBody(from, from+perImport, "free")
 		n.measure("import 250,000", func() { n.call("POST "+shop+"/consumers", body) })
 	}
-	n.measure("top-ups", func() { forEach(*active, n.topUp) })
-	n.measure("traffic", func() { forEach(*active, n.request) })
+	if *prepaid {
+		n.measure("top-ups", func() { forEach(consumers, n.topUp) })
+	}
+	n.measure("traffic", func() { forEach(consumers, n.request) })
 
 	for range 3 {
 		n.measureCall("Quotas tab", "GET "+shop+"/quota?top=20&holders=true")
@@ -98,7 +111,7 @@ func BenchmarkUsage(b *testing.B) {
 	writeHistory(b, filepath.Join(dataDir, "usage"), consumers, month)
 
 	n := startNode(b, dataDir)
-	n.deploy()
+	n.deploy(prepaidProduct)
 	n.call("POST "+shop+"/consumers", importBody(0, consumers, "free"))
 
 	page := "GET " + shop + "/statement?limit=100&month=" + month.Format("2006-01")
