@@ -12,7 +12,7 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 
-	"github.com/KimMachineGun/automemlimit/memlimit"
+	"github.com/prometheus/procfs"
 )
 
 // classes lists the size classes, each with the number of requests that may be in it at once. Smaller requests cost about
@@ -69,14 +69,23 @@ func NewBudget(spare func() int64) *Budget {
 
 // Spare returns three quarters of the memory that the process can still use, under Go's memory limit or the machine's.
 func Spare() int64 {
-	limit := debug.SetMemoryLimit(-1)
-	if total, err := memlimit.FromSystem(); err == nil && total < math.MaxInt64 {
-		limit = min(limit, int64(total))
-	}
-
+	limit := min(debug.SetMemoryLimit(-1), machineMemory())
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
 	return max(limit-int64(live[0].Value.Uint64()), 0) / 4 * 3
+}
+
+// machineMemory returns the machine's memory in bytes, or math.MaxInt64 on a system without /proc.
+func machineMemory() int64 {
+	fs, err := procfs.NewDefaultFS()
+	if err != nil {
+		return math.MaxInt64
+	}
+	info, err := fs.Meminfo()
+	if err != nil || info.MemTotalBytes == nil {
+		return math.MaxInt64
+	}
+	return int64(*info.MemTotalBytes)
 }
 
 // Reservation is the memory of one request. It is not safe for concurrent use.
