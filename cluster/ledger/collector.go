@@ -374,7 +374,7 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 		}
 		rep.Common = lc.common
 		return rep, rep.Want > 0
-	case le.closed: // already returned, so report what has become of its promised units
+	case le.closed: // already returned, so report the outcome of its promised units
 		rep.Window = le.window
 		rep.Back = le.returned
 		le.returned = 0

@@ -58,7 +58,7 @@ const unlistedStatus = quota.MaxStatus + 1
 //	OverOwnLimit          canceled  canceled      canceled
 //
 // If the request is metered, (1) is settled at 0 and (2) is canceled. A stage whose units were returned for a wait is
-// canceled whatever the outcome, and so is every later one. See hold for these terms.
+// canceled whatever the outcome, and so is every later one. The hold type defines these terms.
 //
 // There are three passes. refundUnserved ends the handles that the table refunds or cancels, and sets the cost to 0
 // where the table says so. applyStatus then releases what the status doesn't count, and hold.settle charges whatever is
