@@ -19,6 +19,8 @@ func TestChargeCanFail(t *testing.T) {
 }
 
 var chargeMutations = map[string]seededMutation{
+	"a challenge counts by its status": {9, sourceChange{
+		"finish.go", "status = unlistedStatus", ""}},
 	"an estimate is ignored": {0, sourceChange{
 		"charge.go", "r.Units = c.estimate", ""}},
 	"a reported cost is ignored": {0, sourceChange{

@@ -396,12 +396,24 @@ func (r *mixedRequest) finish(outcome charge.Outcome) {
 	if r.forwarded {
 		r.respond()
 	} else {
-		r.status = m.drawStatus(false)
-		r.charge.Finish(outcome, r.status)
+		r.respondLocally()
 	}
 
 	r.noteEnd()
 	m.afterOnNode(r.node, 0, r.node.step)
+}
+
+// respondLocally finishes the charge of a request that was never forwarded. A challenge must cost the same as a response
+// whose status doesn't count, even if its own status does.
+func (r *mixedRequest) respondLocally() {
+	r.status = r.m.drawStatus(false)
+
+	isChallenge := r.outcome == charge.Completed && r.status == statusUnserved && r.ended%2 == 0
+	if isChallenge {
+		r.charge.Finish(charge.Challenged, statusOK)
+	} else {
+		r.charge.Finish(r.outcome, r.status)
+	}
 }
 
 // respond finishes the charge of a forwarded request, in one of the ways that must all cost the same.
