@@ -99,10 +99,14 @@ func enginesIn(dir string) (hasBolt, hasWAL bool) {
 	hasWAL = err == nil && info.IsDir()
 
 	file := filepath.Join(dir, boltFile)
-	if info, err = os.Stat(file); err == nil && info.Size() == int64(len(movedNote)) {
-		return false, hasWAL // no database is this small, so the note may even be damaged
+	if info, err = os.Stat(file); err != nil {
+		return !errors.Is(err, fs.ErrNotExist), hasWAL
 	}
-	return !errors.Is(err, fs.ErrNotExist), hasWAL
+
+	// No database is as small as the note. The note isn't synced, so a power failure can leave it empty.
+	noteBytes := int64(len(movedNote))
+	isNote := info.Size() == noteBytes || (hasWAL && info.Size() < noteBytes)
+	return !isNote, hasWAL
 }
 
 func engineInUse(hasBolt, hasWAL bool) Engine {

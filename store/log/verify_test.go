@@ -234,6 +234,17 @@ func TestTornWrite(t *testing.T) {
 	}
 }
 
+// TestEmptyPlaceholder checks that a WAL still opens after a power failure has emptied the raft.db beside it.
+func TestEmptyPlaceholder(t *testing.T) {
+	dir := storedLog(t, WAL)
+	want, err := describeDir(t, storedLog(t, WAL))
+	must(t, err, os.Truncate(filepath.Join(dir, boltFile), 0))
+
+	if got, err := describeDir(t, dir); err != nil || got != want {
+		t.Errorf("the directory contains %q, %v; want %q", got, err, want)
+	}
+}
+
 // TestRollback checks that a log opens after a release without checksums has changed it.
 func TestRollback(t *testing.T) {
 	eachEngine(t, func(t *testing.T, e Engine) {
