@@ -100,6 +100,8 @@ type Cluster struct {
 	closing     atomic.Bool // true once peers can no longer count on this node for their quorum
 	// changes is a semaphore that allows one membership change at a time.
 	changes chan struct{}
+	// usageWanted makes watchUsage start its next round early.
+	usageWanted chan struct{}
 
 	mu       sync.Mutex
 	removed  bool
@@ -124,6 +126,7 @@ func Open(cfg Config) *Cluster {
 		merger:      newMerger(cfg.Store, cfg.Leases, m),
 		metrics:     m,
 		leaderMoved: newSignal(),
+		usageWanted: make(chan struct{}, 1),
 		changes:     make(chan struct{}, 1),
 		stop:        stop,
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -27,6 +29,11 @@ const (
 	// usageIdle is the idle timeout of a usage record stream. It keeps a paused member from blocking the
 	// queries to the others.
 	usageIdle = 30 * time.Second
+	// usageWait is how long a backup waits for missing records, and usagePoll is how often it checks for them.
+	usageWait = 3 * time.Second
+	usagePoll = 250 * time.Millisecond
+	// archivesTimeout limits how long an unresponsive member delays a backup.
+	archivesTimeout = time.Second
 	// usagePart is the size of one message in a usage record stream, in bytes.
 	usagePart = 64 << 10
 )
@@ -41,6 +48,7 @@ func (c *Cluster) watchUsage(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-pause.C:
+		case <-c.usageWanted:
 		}
 
 		if err := c.copyUsage(ctx); err != nil && ctx.Err() == nil {
@@ -104,26 +112,17 @@ func (c *Cluster) copyUsage(ctx context.Context) error {
 
 // copyUsageOf copies missing records from one member.
 func (c *Cluster) copyUsageOf(ctx context.Context, s store.Server, gap usage.Span) error {
-	peer, err := c.peers.at(s.ID, s.Address)
-	if err != nil {
-		return err
-	}
-
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	idle := time.AfterFunc(usageIdle, cancel)
 	defer idle.Stop()
 
-	request := &clusterpb.UsageRequest{From: gap.From, To: gap.To}
-	records := c.store.Usage()
-	for _, a := range records.Archives() {
-		request.Archives = append(request.Archives, &clusterpb.UsageArchive{Cluster: a.Cluster, To: a.To})
-	}
-	stream, err := peer.Usage(ctx, request)
+	stream, err := c.requestUsage(ctx, s, gap)
 	if err != nil {
-		return fromWire(err)
+		return err
 	}
 
+	records := c.store.Usage()
 	r := usageReader{stream: stream, idle: idle}
 	for r.more() {
 		if r.cluster == "" {
@@ -143,6 +142,80 @@ func (c *Cluster) copyUsageOf(ctx context.Context, s store.Server, gap usage.Spa
 		return fromWire(r.err)
 	}
 	return nil
+}
+
+// requestUsage asks a member for the records in a gap, and for the archives that this node lacks.
+func (c *Cluster) requestUsage(
+	ctx context.Context, s store.Server, gap usage.Span,
+) (grpc.ServerStreamingClient[clusterpb.UsageResponse], error) {
+	peer, err := c.peers.at(s.ID, s.Address)
+	if err != nil {
+		return nil, err
+	}
+
+	request := &clusterpb.UsageRequest{From: gap.From, To: gap.To}
+	for _, a := range c.store.Usage().Archives() {
+		request.Archives = append(request.Archives, &clusterpb.UsageArchive{Cluster: a.Cluster, To: a.To})
+	}
+	stream, err := peer.Usage(ctx, request)
+	if err != nil {
+		return nil, fromWire(err)
+	}
+	return stream, nil
+}
+
+// AwaitUsage waits briefly for this node to copy the usage records that it lacks. If that takes longer, it returns
+// store.ErrUsageIncomplete while the copy continues.
+func (c *Cluster) AwaitUsage(ctx context.Context) error {
+	isComplete := func() bool { return c.store.Usage().Complete() && !c.lacksArchives(ctx) }
+	if isComplete() {
+		return nil
+	}
+
+	select {
+	case c.usageWanted <- struct{}{}:
+	default: // a round has already been requested
+	}
+
+	for end := time.Now().Add(usageWait); time.Now().Before(end); {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(usagePoll):
+		}
+		if isComplete() {
+			return nil
+		}
+	}
+	return store.ErrUsageIncomplete
+}
+
+// lacksArchives reports whether a responsive member has restored records that this node has yet to copy. They bypass the
+// log, so they leave no gap.
+func (c *Cluster) lacksArchives(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, archivesTimeout)
+	defer cancel()
+
+	var lacks atomic.Bool
+	var wg sync.WaitGroup
+	for _, s := range c.store.Servers().List {
+		if s.ID == c.cfg.ID {
+			continue
+		}
+
+		wg.Go(func() {
+			stream, err := c.requestUsage(ctx, s, usage.Span{})
+			if err != nil {
+				return
+			}
+			if _, err := stream.Recv(); err == nil {
+				lacks.Store(true)
+			}
+		})
+	}
+
+	wg.Wait()
+	return lacks.Load()
 }
 
 // usageReader splits a stream into the records of each cluster. Read returns io.EOF at the end of each one.

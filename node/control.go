@@ -67,6 +67,10 @@ func (c control) Audit(ctx context.Context, n int) ([]store.Audit, error) {
 
 // Backup implements admin.Backups.
 func (c control) Backup(ctx context.Context, w io.Writer, begin func()) error {
+	if err := c.n.cluster.AwaitUsage(ctx); err != nil {
+		return err
+	}
+
 	c.n.cluster.RecallBulkLeases(ctx)
 	if _, err := c.n.cluster.Refresh(ctx); err != nil {
 		return err

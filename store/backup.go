@@ -57,11 +57,18 @@ type BackupInfo struct {
 var errStateTooLarge = errclass.Conflict.New(
 	"the cluster's APIs, consumers and counters exceed 2 GiB, so a backup could not be restored: delete unused ones first")
 
+// ErrUsageIncomplete means that a backup from this node would omit usage records.
+var ErrUsageIncomplete = errors.New("this node doesn't have all usage records yet, so the backup would be incomplete: " +
+	"retry later or use another node. If this persists, check the node's log, and start or remove any member that is down")
+
 // Backup writes a backup of the current state without blocking updates.
 func (s *Store) Backup(w io.Writer, version string, now time.Time) (BackupInfo, error) {
 	snapshot, err := s.machine.snapshot()
 	if err != nil {
 		return BackupInfo{}, err
+	}
+	if records := s.machine.usage; records != nil && !records.Complete() {
+		return BackupInfo{}, ErrUsageIncomplete
 	}
 
 	digest := sha256.New()

@@ -130,7 +130,7 @@ func rejectionOf(r *http.Request, err error) *apierror.Error {
 	case errors.As(err, &rejected):
 		return rejection(http.StatusUnprocessableEntity, "%s", rejected.Message)
 
-	case errors.Is(err, memory.ErrBusy):
+	case errors.Is(err, memory.ErrBusy), errors.Is(err, store.ErrUsageIncomplete):
 		return rejection(http.StatusServiceUnavailable, "%s", err.Error())
 	case lacksMemory(err):
 		return rejection(http.StatusRequestEntityTooLarge, "%s", err.Error())

@@ -25,6 +25,15 @@ func (f *Files) Missing() (span Span, ok bool) {
 	return Span{}, false
 }
 
+// Complete reports whether the files contain the records of every entry that the node has applied.
+func (f *Files) Complete() bool {
+	_, missing := f.Missing()
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return !missing && f.unwritten == 0
+}
+
 // Gaps returns, in order, all ranges within a span whose records are missing here. Entries that the node has
 // not applied yet are not gaps.
 func (f *Files) Gaps(within Span) (gaps []Span) {

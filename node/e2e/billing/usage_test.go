@@ -1,6 +1,7 @@
 package billing
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -121,6 +122,33 @@ func TestUsageRecords(t *testing.T) {
 	if got := usageOf(t, fresh.Nodes[0], usage.GroupCaller); !slices.Equal(got, want) {
 		t.Errorf("after the restore of a backup: %s", strings.Join(got, ", "))
 	}
+}
+
+// TestBackupOmitsNoUsage checks that a node copies the records that it lacks before a backup, and fails if it can't.
+func TestBackupOmitsNoUsage(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	has, lacks := c.Nodes[0], c.Nodes[1]
+
+	var records bytes.Buffer
+	if err := has.Store().Usage().Export(&records, usage.Span{To: has.Store().Applied()}); err != nil {
+		t.Fatal(err)
+	}
+	if err := has.Store().Usage().ImportArchive("former-cluster", &records); err != nil {
+		t.Fatal(err)
+	}
+	if file := e2e.Backup(t, lacks); !strings.Contains(string(file), "former-cluster") {
+		t.Error("the backup omits the records that were restored on another node")
+	}
+
+	c.Nodes[2].Stop()
+	e2e.Backup(t, lacks) // a stopped member alone is no obstacle
+
+	if err := lacks.Store().Usage().Restored(1 << 30); err != nil { // a gap that only the stopped member might fill
+		t.Fatal(err)
+	}
+	e2e.Admin(t, lacks, "GET", "/v1/backup", "").WantStatus(t, 503)
 }
 
 // shop is an API with a mock that requires the query parameter q, and with the given limits.
