@@ -162,7 +162,7 @@ func quorumAdvice(members []api.MemberStatus) string {
 	quorum := voters/2 + 1
 	hasProblem := slices.ContainsFunc(members, func(m api.MemberStatus) bool { return m.Problem != "" })
 	if reachable >= quorum && hasProblem {
-		return "This node reaches a quorum, but not every member is healthy. Try again through a healthy one"
+		return "This node reaches a quorum. Repair the unhealthy members, and ask a healthy one if there is any"
 	}
 	if reachable >= quorum {
 		return "This node reaches a quorum, so try again in a few seconds. " +
