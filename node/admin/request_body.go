@@ -2,6 +2,7 @@ package admin
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"time"
@@ -14,6 +15,10 @@ const (
 	// Other requests may be waiting for a request's memory, so its client has stallTimeout to transfer each stallBytes.
 	stallTimeout = 10 * time.Second
 	stallBytes   = 64 << 10
+	// While others are in fact waiting, an upload may fall at most maxLag behind contendedBytesPerSecond. Otherwise a
+	// trickle from any token could block large deploys for hours.
+	contendedBytesPerSecond = 1 << 20
+	maxLag                  = 5 * time.Second
 	// discardTimeout limits the time spent on the rest of a rejected body.
 	discardTimeout = 10 * time.Second
 	// memoryPerBodyByte allows for a body and for one copy of it.
@@ -45,6 +50,8 @@ type bodyReader struct {
 	err error
 	// timeLeft is the time that the client has left for the current stallBytes.
 	timeLeft time.Duration
+	// lag is how far the client has fallen behind contendedBytesPerSecond.
+	lag time.Duration
 }
 
 // openBody returns a reader for a body of at most limit bytes.
@@ -74,6 +81,8 @@ func (b *bodyReader) Read(p []byte) (int, error) {
 		b.err = rejection(http.StatusRequestEntityTooLarge, "the body exceeds this route's limit of %d bytes", b.limit)
 	case err != nil && !errors.Is(err, io.EOF):
 		b.err = rejection(http.StatusBadRequest, "the request body is incomplete: %v", err)
+	case err == nil && b.lag > maxLag:
+		b.err = fmt.Errorf("the upload is too slow while %w", memory.ErrBusy)
 	default:
 		b.err = b.r.reserve(memoryPerBodyByte * int64(n))
 	}
@@ -96,7 +105,12 @@ func (b *bodyReader) receive(p []byte) (int, error) {
 		_ = control.SetReadDeadline(time.Time{})
 	}
 
-	b.timeLeft -= time.Since(began)
+	waited := time.Since(began)
+	if b.r.memory.DelaysOthers() {
+		b.lag = max(b.lag+waited-time.Duration(n)*time.Second/contendedBytesPerSecond, 0)
+	}
+
+	b.timeLeft -= waited
 	if b.received%stallBytes+int64(n) >= stallBytes {
 		b.timeLeft = stallTimeout
 	}

@@ -3,10 +3,13 @@ package admin
 import (
 	"encoding/base64"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/tollgate/tollgate/store/config"
 )
@@ -59,4 +62,40 @@ func TestExpensiveBodies(t *testing.T) {
 			}
 		})
 	}
+}
+
+// trickle supplies spaces just fast enough to avoid the stall timeout.
+type trickle struct{}
+
+func (trickle) Read(p []byte) (int, error) {
+	n := copy(p, strings.Repeat(" ", stallBytes/8))
+	time.Sleep(time.Duration(n) * 8 * time.Second / stallBytes)
+	return n, nil
+}
+
+func TestSlowUploadGivesWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := New(Config{Control: newFake()})
+		large := shop + strings.Repeat(" ", 9<<20)
+		post := func(body io.Reader) int {
+			r := httptest.NewRequest(http.MethodPost, "http://127.0.0.1/v1/apis?dryRun=true", body)
+			w := httptest.NewRecorder()
+			h.ServeHTTP(w, r)
+			return w.Code
+		}
+
+		slow := make(chan int, 1)
+		go func() { slow <- post(io.MultiReader(strings.NewReader(large), io.LimitReader(trickle{}, 2<<20))) }()
+		time.Sleep(maxLag + 2*time.Second)
+		if len(slow) > 0 {
+			t.Error("the slow upload has ended, although it delayed no other request")
+		}
+
+		if status := post(strings.NewReader(large)); status != http.StatusOK {
+			t.Errorf("the fast upload got HTTP %d", status)
+		}
+		if status := <-slow; status != http.StatusServiceUnavailable {
+			t.Errorf("the slow upload got HTTP %d", status)
+		}
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync/atomic"
 
 	"github.com/prometheus/procfs"
 )
@@ -54,8 +55,9 @@ func (e *TooLargeError) Error() string {
 
 // Budget shares memory between requests. It is safe for concurrent use.
 type Budget struct {
-	slots [len(classes)]chan struct{}
-	spare func() int64
+	slots   [len(classes)]chan struct{}
+	waiting [len(classes)]atomic.Int32
+	spare   func() int64
 }
 
 // NewBudget returns a budget in which the largest request may use as many bytes as spare returns.
@@ -65,6 +67,24 @@ func NewBudget(spare func() int64) *Budget {
 		b.slots[i] = make(chan struct{}, class.slots)
 	}
 	return b
+}
+
+// acquire waits for a slot in a class.
+func (b *Budget) acquire(ctx context.Context, class int) error {
+	select {
+	case b.slots[class] <- struct{}{}:
+		return nil
+	default:
+	}
+
+	b.waiting[class].Add(1)
+	defer b.waiting[class].Add(-1)
+	select {
+	case b.slots[class] <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ErrBusy
+	}
 }
 
 // Spare returns three quarters of the memory that the process can still use, under Go's memory limit or the machine's.
@@ -103,6 +123,11 @@ func (b *Budget) Begin() *Reservation { return &Reservation{budget: b, class: no
 // Bytes returns the reserved amount.
 func (r *Reservation) Bytes() int64 { return r.bytes }
 
+// DelaysOthers reports whether another request is waiting for a slot like this one's.
+func (r *Reservation) DelaysOthers() bool {
+	return r.class != noClass && r.budget.waiting[r.class].Load() > 0
+}
+
 // Grow reserves more bytes. It fails with ErrBusy or a *TooLargeError.
 func (r *Reservation) Grow(ctx context.Context, bytes int64) error {
 	if err := r.Queue(ctx, bytes); err != nil {
@@ -129,10 +154,8 @@ func (r *Reservation) Queue(ctx context.Context, bytes int64) error {
 		return nil
 	}
 
-	select {
-	case r.budget.slots[class] <- struct{}{}:
-	case <-ctx.Done():
-		return ErrBusy
+	if err := r.budget.acquire(ctx, class); err != nil {
+		return err
 	}
 	r.moveTo(class)
 	if class == largestClass {
