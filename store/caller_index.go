@@ -52,6 +52,23 @@ type knownCaller struct {
 	consumer *catalog.Consumer
 }
 
+// isCurrent reports whether a caller's consumer still exists, rather than only a later one with the same ID.
+func (k *keying) isCurrent(known knownCaller, all *catalog.State) bool {
+	if known.consumer == nil {
+		return false
+	}
+
+	switch c := all.Consumer(known.consumer.Owner, known.consumer.ID); {
+	case c == nil:
+		return false
+	case k.by == quota.ByKey:
+		return c.KeyByCounter(known.value) != nil
+	case k.by == quota.ByConsumer:
+		return c.CounterName(k.owner) == known.value
+	}
+	return true
+}
+
 // callerIndex maps the first half of one limit's digests to consumers.
 type callerIndex struct {
 	consumers map[uint64]*catalog.Consumer
@@ -110,7 +127,7 @@ func (s *Store) findCallers(k keying, digests ...quota.Digest) map[quota.Digest]
 		if known, ok := n.recent[d]; ok {
 			found[d] = known // a digest always has the same value, but its consumer may have moved
 		}
-		if c := found[d].consumer; c == nil || all.Consumer(c.Owner, c.ID) == nil {
+		if !k.isCurrent(found[d], all) {
 			wanted[d] = true
 		}
 	}

@@ -206,3 +206,17 @@ func TestSlipsInRestores(t *testing.T) {
 	s.do("restore "+file, cli.Failed, wanted...)
 	s.do("restore --confirm "+file, 0, wanted...)
 }
+
+// TestMovedKeyKeepsItsName checks that a node's cached names don't confuse a moved consumer with its namesake.
+func TestMovedKeyKeepsItsName(t *testing.T) {
+	s := newMapsShop(t, 1)
+	s.do("apply"+s.edited("by: ip", "by: key"), 0)
+	s.do("consumers put geo kim", 0)
+	key := s.do("keys add geo kim", 0)
+	s.get(key, 1, 200)
+	s.do("quota geo --top 5", 0, key[:11])
+
+	s.do("consumers move geo maps", 0)
+	s.do("consumers put geo kim", 0)
+	s.do("quota geo --top 5", 0, key[:11])
+}
