@@ -80,6 +80,21 @@ func TestSlipsInDeploys(t *testing.T) {
 	s.do("delete maps --confirm maps", 0, "deletes its 2 consumers")
 }
 
+func TestSlipsAroundLimits(t *testing.T) {
+	s := newShopWithPlans(t)
+	s.refused(s.edited("urls: /t", "urls: /t, cost: 0"), `exempts /** on the API "tiles"`)
+	signed := "{require: apiKey and hmac, apiKey: {}, hmac: {secretKey: " + strings.Repeat("k", 32) + "}},"
+	s.refused(s.edited("apiKey,", signed), "no longer enough")
+	s.do("apply --strict"+s.edited("urls: /t", "urls: /t, routes: {GET /health: {cost: 0}}"), 0)
+
+	const limited = "urls: /t, limits: [5/month by consumer, {max: 3, per: m, by: ip, beforeAuth: true, statuses: 401}]"
+	s.do("apply --strict"+s.edited("urls: /t", limited), 0)
+	s.refused(" --prune"+s.edited("urls: /t", limited, "tiles", "squares"), "start without their counts")
+	for _, slip := range []string{strings.Replace(limited, "401", "410", 1), strings.Replace(limited, "true", "false", 1)} {
+		s.refused(s.edited("urls: /t", slip), "no longer counts failed logins")
+	}
+}
+
 func TestSlipsInImports(t *testing.T) {
 	s := newShopWithPlans(t)
 	again := "consumers import maps " + writeFile(t, "keys.csv", "id,suspended,sha256\nlee,false,"+strings.Repeat("ab", 32))

@@ -126,10 +126,15 @@ func lostRoutes(old, next *config.API, had, has []string) (routes, scopes []stri
 		if was == nil || was.Closed || is.Closed {
 			continue
 		}
-		if admitted, _ := admitsKey(old, was, had); !admitted {
+
+		sent := config.WithKey
+		if admitted, _ := admitsKey(old, was, sent, had); !admitted {
+			sent |= config.WithSignature
+		}
+		if admitted, _ := admitsKey(old, was, sent, had); !admitted {
 			continue
 		}
-		if admitted, missing := admitsKey(next, is, has); !admitted {
+		if admitted, missing := admitsKey(next, is, sent, has); !admitted {
 			routes = append(routes, is.ID())
 			scopes = append(scopes, missing...)
 			continue
@@ -147,15 +152,15 @@ func lostRoutes(old, next *config.API, had, has []string) (routes, scopes []stri
 	return slices.Compact(routes), slices.Compact(scopes)
 }
 
-// admitsKey reports whether a key with the given scopes can call a route without a token.
-func admitsKey(api *config.API, e *config.Endpoint, granted []string) (admitted bool, missing []string) {
+// admitsKey reports whether a key with the given scopes can call a route, if the client sends only these credentials.
+func admitsKey(api *config.API, e *config.Endpoint, sent config.Credentials, granted []string) (admitted bool, missing []string) {
 	ways := []config.Way{{Needs: api.Plugins.Credentials()}}
 	if e.Access != nil {
 		ways = e.Access.Ways
 	}
 
 	for _, way := range ways {
-		if way.Needs.Has(config.WithToken) || !way.Needs.Has(config.WithKey) {
+		if way.Needs&^sent != 0 || !way.Needs.Has(config.WithKey) {
 			continue
 		}
 		missing = missingScopes(way.Scopes, granted)

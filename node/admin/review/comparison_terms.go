@@ -170,8 +170,45 @@ func (c *Comparison) effectsOf(t transition) []effect {
 		if next := c.After.API(api.Key); api != check.old && next != nil && next != api {
 			check.compareLimits(api, next)
 		}
+		if next := check.successorOf(api); next != nil && next != api {
+			check.compareCounting(api, next)
+		}
 	}
 	return check.effects
+}
+
+// compareCounting reports the requests that escape limits which may themselves look unchanged.
+func (c *termsCheck) compareCounting(old, next *config.API) {
+	limits := c.termsOf(old).limits
+	if old.Key != next.Key && slices.ContainsFunc(limits, func(l quota.Limit) bool { return countsConsumers(&l) }) {
+		c.note(next.Key, "replaces the API %q with %q, where %s of %q will start without their counts and individual limits",
+			old.Key, next.Key, who, c.from.owner)
+	}
+
+	isQuota := func(l quota.Limit) bool { return !l.InFlight && !l.Shadow }
+	if !slices.ContainsFunc(limits, isQuota) && !slices.ContainsFunc(c.termsOf(c.old).limits, isQuota) {
+		return
+	}
+	if routes := exemptedRoutes(old, next); routes != nil {
+		c.note(next.Key, "exempts %s on the API %q from the limits and billing of %s of %q, because of cost: 0",
+			describe.List(routes), next.Key, who, c.from.owner)
+	}
+}
+
+// exemptedRoutes returns the existing routes that become free, although they reach a backend.
+func exemptedRoutes(old, next *config.API) (routes []string) {
+	wasCounted := make(map[string]bool, len(old.Endpoints))
+	for i := range old.Endpoints {
+		e := &old.Endpoints[i]
+		wasCounted[e.ID()] = !e.Free && !e.Closed
+	}
+
+	for i := range next.Endpoints {
+		if e := &next.Endpoints[i]; e.Free && !e.Closed && e.Plugins.Mock == nil && wasCounted[e.ID()] {
+			routes = append(routes, e.ID())
+		}
+	}
+	return routes
 }
 
 // compareOwners compares the API or product that the consumers belong to.
@@ -310,12 +347,18 @@ func redefinition(was, is *quota.Limit, from, to uint64, apis []*config.API) str
 		return "it no longer counts successful requests"
 	case !was.Statuses.Counts(http.StatusOK) && is.Statuses.Counts(http.StatusOK):
 		return "it now also counts successful requests"
+	case !was.Statuses.Counts(http.StatusOK) && countsFailedLogins(was) && !countsFailedLogins(is):
+		return "it no longer counts failed logins"
 	case was.ThenPrepaid && !is.ThenPrepaid:
 		return "without then: prepaid, it is no longer a free allowance, and rejects the requests beyond it"
 	case !was.ThenPrepaid && is.ThenPrepaid:
 		return "with then: prepaid, it no longer rejects requests, and those within it are free"
 	}
 	return ""
+}
+
+func countsFailedLogins(l *quota.Limit) bool {
+	return !l.AfterAuth && l.Statuses.Counts(http.StatusUnauthorized)
 }
 
 // hasCosts reports whether a request to an API can cost anything but one unit.
