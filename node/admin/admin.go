@@ -75,7 +75,7 @@ type server struct {
 	statements   statementCache
 
 	memory                     *memory.Budget
-	listings, reports, rereads queue
+	listings, reports, rereads *queue
 	overloads                  prometheus.Counter
 }
 
@@ -103,9 +103,9 @@ func New(cfg Config) http.Handler {
 		mux:          http.NewServeMux(),
 		authFailures: newAuthFailures(cfg.Logger),
 		memory:       memory.NewBudget(cfg.SpareMemory),
-		listings:     make(queue, maxListings),
-		reports:      make(queue, maxReports),
-		rereads:      make(queue, maxRereads),
+		listings:     newQueue(maxListings),
+		reports:      newQueue(maxReports),
+		rereads:      newQueue(maxRereads),
 		overloads: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tollgate_admin_overloads_total",
 			Help: "Admin requests that needed more memory than the node could spare, or timed out behind other large ones.",

@@ -74,6 +74,6 @@ func (s *server) beginReread(rev *catalog.Revision) (end func()) {
 	if memory.ToReread(*rev) <= largeReread {
 		return func() {}
 	}
-	s.rereads <- struct{}{}
-	return func() { <-s.rereads }
+	s.rereads.slots <- struct{}{}
+	return func() { <-s.rereads.slots }
 }

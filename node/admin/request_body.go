@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// Other requests may be waiting for a request's memory, so its client has stallTimeout to transfer each stallBytes.
+	// Other requests may be waiting for a request's memory, so its client has stallTimeout to send each stallBytes.
 	stallTimeout = 10 * time.Second
 	stallBytes   = 64 << 10
-	// While others are in fact waiting, an upload may fall at most maxLag behind contendedBytesPerSecond. Otherwise a
+	// While others are in fact waiting, a transfer may fall at most maxLag behind contendedBytesPerSecond. Otherwise a
 	// trickle from any token could block large deploys for hours.
 	contendedBytesPerSecond = 1 << 20
 	maxLag                  = 5 * time.Second
@@ -129,27 +129,4 @@ func (s *server) rejectUnread(w http.ResponseWriter, r *http.Request, err error)
 	if control.Flush() == nil && control.SetReadDeadline(time.Now().Add(discardTimeout)) == nil {
 		_, _ = io.Copy(io.Discard, r.Body)
 	}
-}
-
-// pacedWriter writes a route's response, which must be passed in one piece. The request keeps only the memory for that
-// response, and loses it if the client stops reading.
-type pacedWriter struct {
-	http.ResponseWriter
-	memory *memory.Reservation
-}
-
-// Unwrap supports http.ResponseController.
-func (w pacedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
-
-// Write implements io.Writer.
-func (w pacedWriter) Write(body []byte) (written int, err error) {
-	w.memory.Shrink(int64(len(body)))
-	control := http.NewResponseController(w.ResponseWriter)
-	for written < len(body) && err == nil {
-		_ = control.SetWriteDeadline(time.Now().Add(stallTimeout))
-		var n int
-		n, err = w.ResponseWriter.Write(body[written:min(written+stallBytes, len(body))])
-		written += n
-	}
-	return written, err
 }

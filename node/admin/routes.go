@@ -27,7 +27,7 @@ type route struct {
 	params  params
 	timeout time.Duration
 	// queue, if set, limits how many requests run at once, because their memory grows with the stored data.
-	queue queue
+	queue *queue
 	// help is a sentence for docs/reference/admin-api.md.
 	help string
 	// do handles the request and returns the response body.
@@ -49,7 +49,7 @@ type request struct {
 	// unread is set if the handler has stopped before the end of the body.
 	unread bool
 	// turn, if set, is the queue in which the request occupies a slot.
-	turn queue
+	turn *queue
 }
 
 // routes returns the routing table. GET routes also serve HEAD, and a zero timeout means Config.Timeout.

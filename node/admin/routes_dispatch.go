@@ -14,7 +14,6 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/admin/console"
-	"github.com/tollgate/tollgate/node/admin/memory"
 )
 
 // apisPath is an alias of api.DomainsPath, and the spelling that the docs show. Our own clients keep sending
@@ -92,7 +91,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, rt route) {
 	deadline, _ := ctx.Deadline()
 	req := &request{Request: r.WithContext(ctx), w: w, deadline: deadline, memory: s.memory.Begin()}
 	defer req.finish()
-	w = pacedWriter{w, req.memory}
+	w = pacedWriter{w, req}
 
 	response, err := s.do(req, rt)
 	if err != nil && !time.Now().Before(deadline) {
@@ -109,34 +108,6 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, rt route) {
 		s.rejectUnread(w, r, err)
 	default:
 		s.reject(w, r, err)
-	}
-}
-
-// queue has one slot for each request that may run at a time.
-type queue chan struct{}
-
-// The number of listings and of usage reports that may run at a time.
-const (
-	maxListings = 8
-	maxReports  = 2
-)
-
-// enter waits for a slot, which the request occupies until its response has been sent.
-func (r *request) enter(q queue) error {
-	select {
-	case q <- struct{}{}:
-		r.turn = q
-		return nil
-	case <-r.Context().Done():
-		return memory.ErrBusy
-	}
-}
-
-// finish frees the request's memory and its slot.
-func (r *request) finish() {
-	r.memory.Shrink(0)
-	if r.turn != nil {
-		<-r.turn
 	}
 }
 
