@@ -36,6 +36,8 @@ var rows = map[string]func(*failures){
 	"Expired certificate":                 (*failures).certificateEnded,
 	"Wrong cluster key":                   (*failures).anotherKey,
 	"Outdated node":                       (*failures).olderNode,
+	"Follower's disk is slow":             elsewhere("cmd/tollgate/internal/chaos/sick_test.go", "TestSickNode"),
+	"Leader's disk is slow":               elsewhere("cmd/tollgate/internal/chaos/sick_test.go", "TestSickNode"),
 	"Failed ACME order":                   elsewhere("scripts/test/counterparts/acme/acme_test.go", "TestErrors"),
 	"Clock skew":                          elsewhere("node/e2e/cluster/clock_test.go", "TestLeaderAhead", "TestLeaderBehind"),
 	"Clocks set back after running ahead": elsewhere("node/e2e/cluster/clock_test.go", "TestTimeStandsStill"),
@@ -80,8 +82,7 @@ func TestFailures(t *testing.T) {
 	}
 }
 
-// elsewhere delegates a row to tests in another package, for failures that real processes cannot reproduce. For
-// example, they all share one clock.
+// elsewhere delegates a row to other tests, for failures that need a different setup, such as a clock per node.
 func elsewhere(file string, tests ...string) func(*failures) {
 	return func(f *failures) {
 		text, err := os.ReadFile(filepath.Join(root, file))
